@@ -58,6 +58,9 @@ class RequestHandler(Protocol):
     @property
     def layout(self) -> Layout: ...
 
+    @property
+    def last_known_layout(self) -> Layout: ...
+
     def view(self, *, brief: bool = False) -> View: ...
 
     async def request(self, request: Request, deadline_s: float) -> Reply: ...
@@ -122,13 +125,14 @@ class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.StatusRequest, node_pb2.StatusReply],
     ) -> node_pb2.StatusReply:
         """Return this node's view of the cluster."""
+        layout = self._driver.last_known_layout if request.last_known else self._driver.layout
         return node_pb2.StatusReply(
             format=FORMAT,
             cluster_id=self._definition.id,
             node=self._node,
             name=self._definition.node_name(self._node),
             view=view_codec.to_proto(self._completed(self._driver.view(brief=request.brief))),
-            layout=packed_layout.pack(self._driver.layout) if request.layout else b"",
+            layout=packed_layout.pack(layout) if request.layout else b"",
         )
 
     def _completed(self, view: View) -> View:

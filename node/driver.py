@@ -70,6 +70,9 @@ class Core(Protocol):
     @property
     def layout(self) -> Layout: ...
 
+    @property
+    def last_known_layout(self) -> Layout: ...
+
     def view(self, now: Instant, *, brief: bool = False) -> View: ...
 
     def rehearse(self, now: Instant) -> Rehearsal | None: ...
@@ -202,6 +205,11 @@ class ClusterService:
     def layout(self) -> Layout:
         """The groups, volumes and witness, according to this node's database."""
         return self._core.layout
+
+    @property
+    def last_known_layout(self) -> Layout:
+        """The layout to show without quorum, which may include uncommitted changes."""
+        return self._core.last_known_layout
 
     def view(self, *, brief: bool = False) -> View:
         """Return the core's current view. If `brief` is set, include only the groups that this node owns."""

@@ -50,6 +50,11 @@ class OnlineProblem:
         return f"hvc online {shlex.quote(self.name)}"
 
 
+def _authority(view: View) -> tuple[bool, int, bool, int]:
+    """Rank a view. A node without quorum may show its whole log, whatever it knows to be committed."""
+    return view.quorum, view.term, view.leader == view.node, view.commit if view.quorum else view.last_index
+
+
 @dataclass(frozen=True)
 class ClusterView:
     """A cluster at one moment. `replies` has the view of each node that replied."""
@@ -60,7 +65,7 @@ class ClusterView:
     @cached_property
     def best(self) -> View | None:
         """The most authoritative view, or None if no node replied."""
-        return max(self.replies.values(), key=lambda v: (v.quorum, v.term, v.leader == v.node, v.commit), default=None)
+        return max(self.replies.values(), key=_authority, default=None)
 
     @cached_property
     def quorum(self) -> bool:

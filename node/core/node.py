@@ -155,6 +155,11 @@ class NodeCore(Parts):
             return (held.fencing_token, held.move) == (fencing_token, move)
         return run is not None and run.image is not None and run.assigned.resumes == move
 
+    @property
+    def last_known_layout(self) -> Layout:
+        """The layout to show without quorum, which may include uncommitted changes."""
+        return self.replica.last_known(self.state).layout
+
     def view(self, now: Instant, *, brief: bool = False) -> View:
         """Return a snapshot of this node's state. If `brief` is set, include only the groups that this node owns."""
         return view_of(self, now, brief=brief)

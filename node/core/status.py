@@ -29,7 +29,7 @@ from model.status.view import (
     View,
 )
 
-from .database.database import Group, Member
+from .database.database import Database, Group, Member
 from .disk_status import checkpoint_views, disk_job_view, storage_move_view, vhd_view
 from .interface.messages import Heartbeat
 from .migration.handover import admitted
@@ -104,6 +104,8 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
     if core.isolation.since is not None:
         unmonitored.add(core.me)
     judges_targets = state.leads and not brief
+    shown = core.replica.last_known(state)
+    groups = shown.owned_by(core.me) if brief else list(shown.groups.values())
     return View(
         node=core.me,
         service=service_of(core, now),
@@ -113,8 +115,8 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         quorum=now < core.quorum.deadline(),
         commit=state.commit,
         last_index=state.log.last_index,
-        nodes=tuple(_node(member, member.id in voting, database.forced) for member in database.members.values()),
-        groups=_groups(core, now, database.owned_by(core.me) if brief else list(database.groups.values()), unmonitored),
+        nodes=tuple(_node(member, member.id in voting, shown.forced) for member in shown.members.values()),
+        groups=_groups(core, now, shown, groups, unmonitored),
         votes=configuration.votes,
         needed=configuration.quorum if configuration.votes else 0,
         witness_lun=resource.lun,
@@ -137,7 +139,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         volumes=tuple(core.volumes.views()),
         layout_version=database.layout.version,
         stranded=core.failover_targets.stranded(database, core.group_planner.candidates()) if judges_targets else (),
-        detached_disks=tuple(vhd_view(database.virtual, disk) for disk in database.layout.detached_disks),
+        detached_disks=tuple(vhd_view(shown.virtual, disk) for disk in shown.layout.detached_disks),
         core=database.core,
         votes_will_change=state.leads and core.planner.votes_will_change(),
     )
@@ -177,11 +179,13 @@ def _node(member: Member, votes: bool, forced: bool) -> NodeView:
     )
 
 
-def _groups(core: Parts, now: Instant, groups: list[Group], unmonitored: set[NodeId]) -> tuple[GroupView, ...]:
-    let = admitted(core.replica.database.groups, core.settings.now)
+def _groups(
+    core: Parts, now: Instant, database: Database, groups: list[Group], unmonitored: set[NodeId]
+) -> tuple[GroupView, ...]:
+    let = admitted(database.groups, core.settings.now)
     return tuple(
         _group(
-            core, group, unmonitored, _migration(core, group), group.migrates and group.name not in let,
+            core, database, group, unmonitored, _migration(core, group), group.migrates and group.name not in let,
             _problem(now, core.group_planner.waits.of(group) if core.state.leads else None),
             {name: _problem(now, why) for name, why in core.work.problems(group.name, group.fencing_token).items()},
         )
@@ -208,6 +212,7 @@ def _migration(core: Parts, group: Group) -> MigrationState:
 
 def _group(
     core: Parts,
+    database: Database,
     group: Group,
     unmonitored: set[NodeId],
     migration: MigrationState,
@@ -217,7 +222,7 @@ def _group(
 ) -> GroupView:
     state = ResourceState.FAILED if group.cannot_start else _RESOURCE[group.state]
     name = group.name
-    virtual = core.replica.database.virtual
+    virtual = database.virtual
     job = disk_job_view(core, group)
     return GroupView(
         name=name,

@@ -3,8 +3,8 @@
 This is only a cache: `Observer.poll` refreshes it. A local lab keeps it in a file, so that every command starts with
 the current definition, even while the cluster is down. The initial definition is stored separately.
 
-A lab in containers has no such file. Until a poll has found quorum, a command knows only the initial definition, and
-must not conclude from it that something is absent or unused.
+A lab in containers has no such file. Until a poll has found quorum, a command has only what one node last knew, or the
+initial definition, and must not conclude from it that something is absent or unused.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ class KnownLayout:
         self._layout = Layout()
         self.is_complete = file is not None
         """False while the cluster may have VMs, roles and disks that the layout lacks."""
+        self.last_known: Layout | None = None
+        """What a node without quorum reports. It is shown until the layout is complete, and never stored."""
         self.is_lost = False
         """Whether the latest poll found every host wiped. The layout is kept, because a store may be restored."""
         self._without_database = functools.lru_cache(maxsize=1)(_wiped)
@@ -70,7 +72,8 @@ class KnownLayout:
         """Return the current definition. The same object is returned until the layout changes."""
         if self.is_lost:
             return self._without_database(initial, self.layout.nodes)
-        layout, applied = self.layout, self._applied
+        layout = self.layout if self.is_complete or self.last_known is None else self.last_known
+        applied = self._applied
         if applied is None or applied[0] is not layout or applied[1] is not initial:
             applied = self._applied = (layout, initial, layout.apply_to(initial))
         return applied[2]

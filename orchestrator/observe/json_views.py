@@ -384,6 +384,8 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
     """Return `lun_use`, unless a LUN that this cluster does not use has other users or holds data."""
+    if not snapshot.is_complete and not snapshot.replies:
+        return UNKNOWN_USE  # even a VM of the lab file may have been removed
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]

@@ -16,6 +16,7 @@ import grpc.aio
 from hvcluster.v1 import console_pb2_grpc, node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
+from model.cluster.layout import Layout
 from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
@@ -180,7 +181,7 @@ class Observer:
             del replies[node]
             replies |= await self._query_nodes({node: targets[node]}, BUSY_TIMEOUT_S, brief=False)
         await self._refresh_layout(replies, targets)
-        is_complete = self._note_layout(ClusterView(definition, replies))
+        is_complete = await self._note_layout(ClusterView(definition, replies), targets)
         definition, self._leader = self.driver.definition, NO_NODE if best is None else best.leader
         link_faults = await self._link_faults(replies, targets)
         attack = self.driver.link_store.read().attack
@@ -191,7 +192,7 @@ class Observer:
             definition, known, members, luns, link_faults=link_faults, attack=attack, is_complete=is_complete
         )
 
-    def _note_layout(self, cluster: ClusterView) -> bool:
+    async def _note_layout(self, cluster: ClusterView, addresses: Mapping[NodeId, Address]) -> bool:
         """Record what a poll has shown about the known layout, and return True if that is complete."""
         known = self.driver.known_layout
         known.is_lost = cluster.is_wiped
@@ -199,6 +200,10 @@ class Observer:
         versions = [view.layout_version for view in cluster.replies.values() if view.quorum]
         is_current = bool(versions) and max(versions) <= known.layout.version
         known.is_complete |= is_current or cluster.is_wiped
+        if not known.is_complete and cluster.best is not None:
+            layout = await self._read_layout(addresses[cluster.best.node], last_known=True)
+            if layout is not None and layout != known.last_known:
+                known.last_known = layout
         return known.is_complete
 
     async def _link_faults(
@@ -231,13 +236,15 @@ class Observer:
             or newest.layout_version <= self.driver.known_layout.layout.version
         ):
             return
-        call, request = (
-            self.node_stub(addresses[newest.node]).Status,
-            node_pb2.StatusRequest(brief=True, layout=True),
-        )
-        reply = (await channels.unary(call, request, BUSY_TIMEOUT_S)).reply
-        if reply is not None and reply.cluster_id == self.driver.definition.id:
-            self.driver.known_layout.update(packed_layout.unpack(reply.layout))
+        if (layout := await self._read_layout(addresses[newest.node], last_known=False)) is not None:
+            self.driver.known_layout.update(layout)
+
+    async def _read_layout(self, address: Address, *, last_known: bool) -> Layout | None:
+        request = node_pb2.StatusRequest(brief=True, layout=True, last_known=last_known)
+        reply = (await channels.unary(self.node_stub(address).Status, request, BUSY_TIMEOUT_S)).reply
+        if reply is None or reply.cluster_id != self.driver.definition.id:
+            return None
+        return packed_layout.unpack(reply.layout)
 
     async def _query_nodes(
         self, targets: Mapping[NodeId, Address], deadline_s: float, *, brief: bool

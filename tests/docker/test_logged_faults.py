@@ -198,7 +198,7 @@ async def test_added_vm_and_its_disk_are_not_denied_while_no_host_runs() -> None
             refusal = engine.compose(PROJECT, "exec", "console", "hvc", command, "Web", status=Exit.UNREACHABLE)
             assert "cannot look up" in refusal
         uses = [lun["use"] for lun in json.loads(await _hvc("get", "lun", "--json"))]
-        assert uses == ["witness", "D1", "unknown"]
+        assert uses == ["unknown"] * 3
         status = engine.compose(PROJECT, "exec", "console", "hvc", "status", status=Exit.UNREACHABLE)
         assert "does not use" not in status
         engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Web", "--timeout=1", status=Exit.TIMEOUT)
@@ -207,3 +207,20 @@ async def test_added_vm_and_its_disk_are_not_denied_while_no_host_runs() -> None
     assert "Web is online on" in await _hvc("wait", "Web")
     engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Wbe", status=Exit.NOT_FOUND)
     await _hvc("remove", "vm", "Web", "--force")
+
+
+async def test_status_without_quorum_lists_the_vms_that_the_cluster_last_had() -> None:
+    await _owner_once_healthy()
+    await _hvc("add", "vm", "Late")
+    await _hvc("move", "Late", "HyperV-3")
+    hosts = [_container(f"hyperv-{number}") for number in (1, 2, 3)]
+    await docker("kill", *hosts)
+    try:
+        await docker("start", hosts[2])
+        engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Late", "--timeout=15", status=Exit.TIMEOUT)
+        (late,) = json.loads(await _hvc("get", "vm", "Late", "--json"))
+        assert (late["owner"], late["served"]) == ("HyperV-3", False)
+    finally:
+        await docker("start", *hosts)
+    await _hvc("wait", "Late")
+    await _hvc("remove", "vm", "Late", "--force")

@@ -52,6 +52,10 @@ class Script:
     def layout(self) -> Layout:
         raise NotImplementedError
 
+    @property
+    def last_known_layout(self) -> Layout:
+        raise NotImplementedError
+
     def rehearse(self, now: Instant) -> None:
         return None
 

@@ -205,6 +205,8 @@ def _quorum(snapshot: Snapshot) -> list[RenderableType]:
         return [Text(f"Cluster  none; {CREATE_REMEDY}")]
     votes = f"{best.needed} of {best.votes} votes needed ({best.mode})"
     lines = [Text(f"Quorum   {votes}") if snapshot.quorum else Text(f"Quorum   LOST: {votes}", "red")]
+    if not snapshot.quorum:
+        lines.append(Text(f"         The rest is shown as {snapshot.node_name(best.node)} last knew it"))
     if best.witness:
         kind = f"LUN {best.witness_lun}" if best.witness == "disk" else best.witness
         vote = "1 vote" if best.witness_dynamic_weight else "no vote"

@@ -268,10 +268,26 @@ class Replica:
         """The index of the last applied entry that a restarted node must know before it finds a leader, or 0."""
         self.left: list[NodeId] = []
         """The nodes that have left gracefully. Callers clear the list after reading it."""
+        self._replayed: tuple[tuple[int, int, int], Database] | None = None
 
     def get(self) -> Database:
         """Return the current database. Installing a snapshot replaces the object."""
         return self.database
+
+    def last_known(self, state: RaftState) -> Database:
+        """Return the database to show to an operator. No decision may rest on it.
+
+        A service that has restarted, as after losing quorum, learns only from a leader which entries are committed.
+        Until then `database` is as old as its snapshot, and the whole log is much closer to the truth.
+        """
+        if self.member or state.leader:
+            return self.database
+        log = state.log
+        key = (self.applied, log.last_index, state.term)
+        if self._replayed is None or self._replayed[0] != key:
+            indexes = range(max(self.applied, log.snapshot_index) + 1, log.last_index + 1)
+            self._replayed = key, self.database.after([log.entry(index).command for index in indexes])
+        return self._replayed[1]
 
     def install(self, data: bytes) -> bool:
         """Replace the database with a snapshot from a leader or the witness. Return False if it is malformed."""
@@ -338,6 +354,7 @@ class Replica:
 
     def _on_change(self) -> None:
         self._settings.follow(self.database.changes)
+        self._replayed = None
         self.changed = True
         self.member = self.database.is_member(self._me, self._incarnation)
 

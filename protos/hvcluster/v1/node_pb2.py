@@ -26,7 +26,7 @@ from hvcluster.v1 import operations_pb2 as hvcluster_dot_v1_dot_operations__pb2
 from hvcluster.v1 import view_pb2 as hvcluster_dot_v1_dot_view__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17hvcluster/v1/node.proto\x12\x0chvcluster.v1\x1a\x1dhvcluster/v1/operations.proto\x1a\x17hvcluster/v1/view.proto\".\n\rStatusRequest\x12\r\n\x05\x62rief\x18\x01 \x01(\x08\x12\x0e\n\x06layout\x18P \x01(\x08\"\x84\x01\n\x0bStatusReply\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0e\n\x06layout\x18Q \x01(\x0c\x12\x0e\n\x06\x66ormat\x18S \x01(\r\x12%\n\x04view\x18T \x01(\x0b\x32\x17.hvcluster.v1.view.View\"r\n\x0fOperatorRequest\x12\x35\n\toperation\x18\x64 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x65 \x01(\t\x12\r\n\x05since\x18\x66 \x01(\x04\x12\r\n\x05\x65\x61rly\x18g \x01(\x08\"J\n\x10RehearsalRequest\x12\x36\n\noperations\x18\x01 \x03(\x0b\x32\".hvcluster.v1.operations.Operation\"T\n\x0eRehearsalReply\x12+\n\x06result\x18\x01 \x01(\x0b\x32\x1b.hvcluster.v1.OperatorReply\x12\x15\n\rconfiguration\x18\x02 \x01(\x0c\"g\n\rOperatorReply\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\x12\x0e\n\x06remedy\x18\x04 \x01(\t\x12\r\n\x05notes\x18\x05 \x03(\t\x12\x0f\n\x07subject\x18\x06 \x01(\t\"F\n\x0c\x46\x61\x63tsRequest\x12\x15\n\rfrom_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06\x66ollow\x18\x02 \x01(\x08\x12\x0f\n\x07\x65\x61rlier\x18\x03 \x01(\x08\"\xef\x01\n\x08\x46\x61\x63tLine\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0f\n\x07wall_us\x18\x02 \x01(\x04\x12\x14\n\x0cmonotonic_us\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\x10\n\x08\x65vent_id\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0c\n\x04line\x18\x08 \x01(\t\x12\x30\n\x05\x61\x62out\x18\t \x03(\x0b\x32!.hvcluster.v1.FactLine.AboutEntry\x1a,\n\nAboutEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x10\n\x0eServingRequest\"2\n\x0cServingReply\x12\"\n\x03vms\x18\x01 \x03(\x0b\x32\x15.hvcluster.v1.Serving\"n\n\x07Serving\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x0f\n\x07resumed\x18\x04 \x01(\x08\x12\r\n\x05ports\x18\x05 \x03(\r\x12\x0f\n\x07is_real\x18\x06 \x01(\x08\x32\xe6\x02\n\tNodeAdmin\x12@\n\x06Status\x12\x1b.hvcluster.v1.StatusRequest\x1a\x19.hvcluster.v1.StatusReply\x12\x45\n\x07Request\x12\x1d.hvcluster.v1.OperatorRequest\x1a\x1b.hvcluster.v1.OperatorReply\x12L\n\x08Rehearse\x12\x1e.hvcluster.v1.RehearsalRequest\x1a\x1c.hvcluster.v1.RehearsalReply(\x01\x30\x01\x12=\n\x05\x46\x61\x63ts\x12\x1a.hvcluster.v1.FactsRequest\x1a\x16.hvcluster.v1.FactLine0\x01\x12\x43\n\x07Serving\x12\x1c.hvcluster.v1.ServingRequest\x1a\x1a.hvcluster.v1.ServingReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17hvcluster/v1/node.proto\x12\x0chvcluster.v1\x1a\x1dhvcluster/v1/operations.proto\x1a\x17hvcluster/v1/view.proto\"B\n\rStatusRequest\x12\r\n\x05\x62rief\x18\x01 \x01(\x08\x12\x0e\n\x06layout\x18P \x01(\x08\x12\x12\n\nlast_known\x18U \x01(\x08\"\x84\x01\n\x0bStatusReply\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0e\n\x06layout\x18Q \x01(\x0c\x12\x0e\n\x06\x66ormat\x18S \x01(\r\x12%\n\x04view\x18T \x01(\x0b\x32\x17.hvcluster.v1.view.View\"r\n\x0fOperatorRequest\x12\x35\n\toperation\x18\x64 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x65 \x01(\t\x12\r\n\x05since\x18\x66 \x01(\x04\x12\r\n\x05\x65\x61rly\x18g \x01(\x08\"J\n\x10RehearsalRequest\x12\x36\n\noperations\x18\x01 \x03(\x0b\x32\".hvcluster.v1.operations.Operation\"T\n\x0eRehearsalReply\x12+\n\x06result\x18\x01 \x01(\x0b\x32\x1b.hvcluster.v1.OperatorReply\x12\x15\n\rconfiguration\x18\x02 \x01(\x0c\"g\n\rOperatorReply\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\x12\x0e\n\x06remedy\x18\x04 \x01(\t\x12\r\n\x05notes\x18\x05 \x03(\t\x12\x0f\n\x07subject\x18\x06 \x01(\t\"F\n\x0c\x46\x61\x63tsRequest\x12\x15\n\rfrom_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06\x66ollow\x18\x02 \x01(\x08\x12\x0f\n\x07\x65\x61rlier\x18\x03 \x01(\x08\"\xef\x01\n\x08\x46\x61\x63tLine\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0f\n\x07wall_us\x18\x02 \x01(\x04\x12\x14\n\x0cmonotonic_us\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\x10\n\x08\x65vent_id\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0c\n\x04line\x18\x08 \x01(\t\x12\x30\n\x05\x61\x62out\x18\t \x03(\x0b\x32!.hvcluster.v1.FactLine.AboutEntry\x1a,\n\nAboutEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x10\n\x0eServingRequest\"2\n\x0cServingReply\x12\"\n\x03vms\x18\x01 \x03(\x0b\x32\x15.hvcluster.v1.Serving\"n\n\x07Serving\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x0f\n\x07resumed\x18\x04 \x01(\x08\x12\r\n\x05ports\x18\x05 \x03(\r\x12\x0f\n\x07is_real\x18\x06 \x01(\x08\x32\xe6\x02\n\tNodeAdmin\x12@\n\x06Status\x12\x1b.hvcluster.v1.StatusRequest\x1a\x19.hvcluster.v1.StatusReply\x12\x45\n\x07Request\x12\x1d.hvcluster.v1.OperatorRequest\x1a\x1b.hvcluster.v1.OperatorReply\x12L\n\x08Rehearse\x12\x1e.hvcluster.v1.RehearsalRequest\x1a\x1c.hvcluster.v1.RehearsalReply(\x01\x30\x01\x12=\n\x05\x46\x61\x63ts\x12\x1a.hvcluster.v1.FactsRequest\x1a\x16.hvcluster.v1.FactLine0\x01\x12\x43\n\x07Serving\x12\x1c.hvcluster.v1.ServingRequest\x1a\x1a.hvcluster.v1.ServingReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,29 +36,29 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FACTLINE_ABOUTENTRY']._loaded_options = None
   _globals['_FACTLINE_ABOUTENTRY']._serialized_options = b'8\001'
   _globals['_STATUSREQUEST']._serialized_start=97
-  _globals['_STATUSREQUEST']._serialized_end=143
-  _globals['_STATUSREPLY']._serialized_start=146
-  _globals['_STATUSREPLY']._serialized_end=278
-  _globals['_OPERATORREQUEST']._serialized_start=280
-  _globals['_OPERATORREQUEST']._serialized_end=394
-  _globals['_REHEARSALREQUEST']._serialized_start=396
-  _globals['_REHEARSALREQUEST']._serialized_end=470
-  _globals['_REHEARSALREPLY']._serialized_start=472
-  _globals['_REHEARSALREPLY']._serialized_end=556
-  _globals['_OPERATORREPLY']._serialized_start=558
-  _globals['_OPERATORREPLY']._serialized_end=661
-  _globals['_FACTSREQUEST']._serialized_start=663
-  _globals['_FACTSREQUEST']._serialized_end=733
-  _globals['_FACTLINE']._serialized_start=736
-  _globals['_FACTLINE']._serialized_end=975
-  _globals['_FACTLINE_ABOUTENTRY']._serialized_start=931
-  _globals['_FACTLINE_ABOUTENTRY']._serialized_end=975
-  _globals['_SERVINGREQUEST']._serialized_start=977
-  _globals['_SERVINGREQUEST']._serialized_end=993
-  _globals['_SERVINGREPLY']._serialized_start=995
-  _globals['_SERVINGREPLY']._serialized_end=1045
-  _globals['_SERVING']._serialized_start=1047
-  _globals['_SERVING']._serialized_end=1157
-  _globals['_NODEADMIN']._serialized_start=1160
-  _globals['_NODEADMIN']._serialized_end=1518
+  _globals['_STATUSREQUEST']._serialized_end=163
+  _globals['_STATUSREPLY']._serialized_start=166
+  _globals['_STATUSREPLY']._serialized_end=298
+  _globals['_OPERATORREQUEST']._serialized_start=300
+  _globals['_OPERATORREQUEST']._serialized_end=414
+  _globals['_REHEARSALREQUEST']._serialized_start=416
+  _globals['_REHEARSALREQUEST']._serialized_end=490
+  _globals['_REHEARSALREPLY']._serialized_start=492
+  _globals['_REHEARSALREPLY']._serialized_end=576
+  _globals['_OPERATORREPLY']._serialized_start=578
+  _globals['_OPERATORREPLY']._serialized_end=681
+  _globals['_FACTSREQUEST']._serialized_start=683
+  _globals['_FACTSREQUEST']._serialized_end=753
+  _globals['_FACTLINE']._serialized_start=756
+  _globals['_FACTLINE']._serialized_end=995
+  _globals['_FACTLINE_ABOUTENTRY']._serialized_start=951
+  _globals['_FACTLINE_ABOUTENTRY']._serialized_end=995
+  _globals['_SERVINGREQUEST']._serialized_start=997
+  _globals['_SERVINGREQUEST']._serialized_end=1013
+  _globals['_SERVINGREPLY']._serialized_start=1015
+  _globals['_SERVINGREPLY']._serialized_end=1065
+  _globals['_SERVING']._serialized_start=1067
+  _globals['_SERVING']._serialized_end=1177
+  _globals['_NODEADMIN']._serialized_start=1180
+  _globals['_NODEADMIN']._serialized_end=1538
 # @@protoc_insertion_point(module_scope)

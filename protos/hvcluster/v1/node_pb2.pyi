@@ -26,19 +26,23 @@ class StatusRequest(_message.Message):
 
     BRIEF_FIELD_NUMBER: _builtins.int
     LAYOUT_FIELD_NUMBER: _builtins.int
+    LAST_KNOWN_FIELD_NUMBER: _builtins.int
     brief: _builtins.bool
     """include only the groups that this node owns"""
     layout: _builtins.bool
     """include StatusReply.layout"""
+    last_known: _builtins.bool
+    """without a leader, that layout includes the changes that are not known to be committed"""
     def __init__(
         self,
         *,
         brief: _builtins.bool = ...,
         layout: _builtins.bool = ...,
+        last_known: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "layout", b"layout"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "last_known", b"last_known", "layout", b"layout"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
