@@ -116,7 +116,9 @@ def _command(
     derived = command(kind, *options, run=run, without=without, several=several)
     notes = [f"{_EXPLAINED[field.ref]}: {field.description}" for field in kind.fields() if field.ref in _EXPLAINED]
     if several or is_of_links:
-        notes.append("Several targets are taken one after another, until one is refused. Each has its own result.")
+        notes.append(
+            "With several targets, all names are checked first. They are then taken in turn, until one is refused."
+        )
     derived.epilog = "\n\n".join(notes) or None
     return derived
 
