@@ -7,6 +7,7 @@ words of an event depend on the order, so facts are held back for SETTLE_US, and
 from __future__ import annotations
 
 import bisect
+from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
@@ -22,6 +23,8 @@ from .service_changes import CheckResults
 SETTLE_US: Final = 2_000_000
 NOTICE_US: Final = 700_000
 """How much later than the nodes an observer can date a fault."""
+KEPT_ITEMS: Final = 200
+"""A busy container engine reports a fault only after its symptoms were read, so the latest items are kept."""
 
 
 class SettledEvents:
@@ -37,6 +40,7 @@ class SettledEvents:
         self._outages = Outages(definition)
         self._is_guest = guest
         self._pending: list[RecordedFact | CheckResults] = []
+        self._last_read: deque[RecordedFact | CheckResults] = deque(maxlen=KEPT_ITEMS)
 
     def add(self, items: Iterable[RecordedFact | CheckResults]) -> None:
         self._pending += items
@@ -49,6 +53,7 @@ class SettledEvents:
         pending = sorted(map(self._dated, self._pending), key=_order)
         count = len(pending) if now_us is None else _settled(pending, now_us)
         self._pending = pending[count:]
+        self._last_read += pending[:count]
         events = []
         for item in pending[:count]:
             events += self.listed.add_checks(item) if isinstance(item, CheckResults) else self._read(item)
@@ -66,7 +71,7 @@ class SettledEvents:
             return item
         at_us = item.wall_us
         earliest_us = item.monotonic_us - NOTICE_US  # an observed fact keeps its original time there
-        for other in self._pending:
+        for other in (*self._last_read, *self._pending):
             if isinstance(other, RecordedFact) and earliest_us <= other.wall_us < at_us and _is_symptom(other, item):
                 at_us = other.wall_us
         return replace(item, wall_us=at_us)

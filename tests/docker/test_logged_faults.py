@@ -24,7 +24,7 @@ PROJECT = f"{engine.PREFIX}-log"
 MAX_LINES = 12
 WAIT_S = 60
 FAILS_OVER, STOPS, SURVIVES = "D1 failed over from {owner} to", "D1 is no longer served", "D1 is still served"
-_LINE = re.compile(r"(\d\d:\d\d:\d\d)\.\d{3} (\d+ nodes|\S+) +(.*)")
+_LINE = re.compile(r"(\d\d:\d\d:\d\d\.\d{3}) (\d+ nodes|\S+) +(.*)")
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("docker", "chromium")]
 
@@ -86,7 +86,7 @@ async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
     lines: list[LogLine] = []
     for _ in range(2 * WAIT_S):
         # A busy engine reports a kill seconds late. Its line then has the true time, but follows its effect.
-        lines = sorted((await _log())[skipped:], key=lambda line: line.time)
+        lines = sorted((await _log())[skipped:], key=lambda line: (line.time, not line.text.startswith(first)))
         start = next((index for index, line in enumerate(lines) if line.text.startswith(first)), len(lines))
         for end in range(start, len(lines)):
             if lines[end].text.startswith(last):
@@ -117,7 +117,9 @@ async def _assert_console_lists(lines: list[LogLine]) -> None:
             headline, _, reason = line.text.partition(": ")  # the console may have counted repetitions since
             rows = page.get_by_role("row").filter(has_text=headline.partition(" (")[0])
             if line.source != "client":  # each has its own client
-                rows = rows.filter(has_text=line.time).filter(has_text=reason.partition("; it was last served")[0])
+                rows = rows.filter(has_text=line.time.partition(".")[0]).filter(
+                    has_text=reason.partition("; it was last served")[0]
+                )
             await expect(rows.first).to_be_visible(timeout=SOON_MS)
         await browser.close()
 

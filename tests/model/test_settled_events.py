@@ -146,3 +146,12 @@ def test_fact_that_arrives_late_does_not_reopen_an_outage() -> None:
         "D1 was assigned to B",
         "D1 failed over from A to B",
     ]
+
+
+def test_fault_that_is_reported_after_its_symptom_was_printed_is_not_dated_after_it() -> None:
+    events = SettledEvents(CLUSTER)
+    events.add([*starts(1, 1), fact(10, 1, "PATH_DOWN", path="A")])
+    events.settle(us(15), CLUSTER)
+    events.add([process_changed(us(10.3), "san", "dead")])
+    (death,) = events.settle(us(16), CLUSTER)
+    assert (death.text, death.fact.wall_us) == ("The array is dead", us(10))
