@@ -129,11 +129,11 @@ class _Authorize:
             route = http_route(scope.get("method", WEBSOCKET), scope["path"])
             callers = http_callers(route, secure=self._access.tls is not None and METRICS_ADDRESS not in scope)
             if not callers & {AccessRole.ANYONE, caller.role}:
-                handler = _refuse(scope, caller, route or "a route that is not in the access table")
+                handler = _refuse(scope, caller, route)
         await handler(scope, receive, send)
 
 
-def _refuse(scope: Scope, caller: ApiCaller, route: str) -> ASGIApp:
+def _refuse(scope: Scope, caller: ApiCaller, route: str | None) -> ASGIApp:
     """Log a refusal and return the response."""
     if caller.role is AccessRole.VIEWER:
         status, reason = HTTPStatus.FORBIDDEN, READ_ONLY
@@ -141,12 +141,15 @@ def _refuse(scope: Scope, caller: ApiCaller, route: str) -> ASGIApp:
         status, reason = HTTPStatus.UNAUTHORIZED, "the token belongs to another lab or console"
     else:
         status, reason = HTTPStatus.UNAUTHORIZED, "the lab's token is required"
-    caller.log_refusal(route, reason)
+    caller.log_refusal(route or "a route that is not in the access table", reason)
     if scope["type"] == "websocket":
         return WebSocketClose()
     request = Request(scope)
     if "text/html" in request.headers.get("accept", ""):
-        response = _page(caller.access, f"Access denied: {reason}.", status)
+        is_mistyped = route is None and caller.role is AccessRole.VIEWER
+        response = _page(
+            caller.access, "There is no such page." if is_mistyped else f"Access denied: {reason}.", status
+        )
     else:
         command = caller.access.link_command.replace("--link", "--token")
         remedy = f"send the owner's token as `Authorization: Bearer TOKEN`, or set HVC_TOKEN; `{command}` prints it"

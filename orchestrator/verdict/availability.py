@@ -129,7 +129,10 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             if unexplained_s <= limit_s:
                 continue
             text = f"{_describe(timeline, client, gap)}, and no fault accounts for {format_seconds(unexplained_s)}"
-            remedy = f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
+            remedy = (
+                "a watch does not see faults inside a VM, such as those of `hvc break`; "
+                f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
+            )
             problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
             # A node that gets no CPU time is declared down, which costs up to one failover.
             onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)

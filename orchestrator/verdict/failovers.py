@@ -72,6 +72,8 @@ class FailoverTracker:
         self.blocked: list[Gap] = []
         self.group_wait_s = 0.0
         self.quorum = True
+        self._down_before: set[str] = set()
+        """The clients whose groups could not start even while no host was lost. No failover would help them."""
 
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
@@ -104,12 +106,16 @@ class FailoverTracker:
                 if client not in self.pending:
                     self._begin(client, seen, before, after_block=False)
                 self._end(client, seen.at_s, FailoverEnding.LEFT_OFFLINE)
+            if not condition.obstacle:
+                self._down_before.discard(client)
+            elif not seen.lost:
+                self._down_before.add(client)
             if is_blocked or not condition.wanted:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)
                 continue
             if client in self.pending and self.pending[client].new_host in seen.lost:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)  # the next failover has its own time
-            if client not in self.pending:
+            if client not in self.pending and client not in self._down_before:
                 self._begin(client, seen, before, after_block=was_blocked)
             if client in self.pending:
                 self._follow(self.pending[client], seen)

@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -214,6 +215,7 @@ def event(
 @click.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=complete.groups_and_nodes)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
+@click.option("--last", "--tail", type=click.IntRange(min=1), metavar="N", help="Begin with the last N entries.")
 @_NODES
 @click.option(
     "-k",
@@ -230,6 +232,7 @@ def event(
 def log(
     names: tuple[str, ...],
     follow: bool,
+    last: int | None,
     nodes: tuple[str, ...],
     kinds: tuple[str, ...],
     as_json: bool,
@@ -255,7 +258,7 @@ def log(
             raise Failure(Exit.NOT_FOUND, f"unknown log entry kind {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
     form = "json" if as_json else "entries" if verbose or kinds else "events"
-    asyncio.run(_print_log(selector.driver(), _LogFilter(names, nodes, wanted), follow=follow, form=form))
+    asyncio.run(_print_log(selector.driver(), _LogFilter(names, nodes, wanted), follow=follow, last=last, form=form))
 
 
 @dataclass(frozen=True)
@@ -296,24 +299,30 @@ class _LogFilter:
         return (not self.nodes or node in self.nodes) and (not self.kinds or fact.kind in self.kinds)
 
 
-async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: str) -> None:
+async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, last: int | None, form: str) -> None:
     from orchestrator.driver.local import Local
     from orchestrator.observe.merged_log import MergedLog
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.records import as_model
     from orchestrator.operate.lab_health import guest_clusters
 
-    def show() -> None:
+    def new_lines() -> Iterator[str]:
         for fact, cluster in merged.new_facts():
             if not wanted.selects(fact, cluster):
                 continue
             if form == "json":
-                click.echo(json.dumps(as_model(fact, cluster)))
+                yield json.dumps(as_model(fact, cluster))
             else:
-                click.echo(_log_line(fact, cluster.node_name(fact.node)))
+                yield _log_line(fact, cluster.node_name(fact.node))
         for main_event in merged.new_events():
             if any(wanted.selects(fact, main_event.definition) for fact in main_event.reports):
-                click.echo(_event_line(main_event, driver.definition))
+                yield _event_line(main_event, driver.definition)
+
+    def show() -> None:
+        nonlocal last
+        for line in deque(new_lines(), maxlen=last):
+            click.echo(line)
+        last = None  # it limits only the past
 
     def note_pause(failure: Failure) -> None:
         click.echo(f"note: the log is paused, because {failure.text}; {failure.remedy or 'it tries again'}", err=True)

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias, get_args
+from functools import partial
+from typing import Any, Final, TypeAlias, TypeVar, get_args
 
 import click
 
@@ -50,6 +51,7 @@ _EXPLAINED: Final = {
 """The arguments whose forms the help lists."""
 _WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess, WipeNode, BreakVm)
 _FaultOfLinks: TypeAlias = CutLinks | DegradeLinks | HealLinks
+_FaultT = TypeVar("_FaultT", bound=TargetedFault)
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
@@ -72,14 +74,25 @@ async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> N
             await member(driver, fault.target)
 
 
-async def _inject_in_turn(selector: LabSelector, driver: Driver, chosen: Sequence[TargetedFault]) -> None:
-    await _require_targets(driver, chosen)
+def _take_each(selector: LabSelector, chosen: Sequence[_FaultT], take: Callable[[_FaultT], None]) -> None:
+    """Take each target, as Docker does, also after one is refused. Raises Failure with all refusals at the end."""
+    if len(chosen) > 1:
+        driver = current_driver(selector) if isinstance(chosen[0], BreakVm) else selector.driver()
+        asyncio.run(_require_targets(driver, chosen))
+    refusals = []
     for fault in chosen:
-        print_result(selector, await faults.inject(fault, driver))
+        try:
+            take(fault)
+        except Failure as error:
+            if error.status is not Exit.REFUSED:
+                raise
+            refusals.append(error)
+    if refusals:
+        raise refusals[0].reworded("; ".join(refusal.text for refusal in refusals), refusals[0].remedy)
 
 
-def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s: None) -> None:
-    asyncio.run(_inject_in_turn(selector, selector.driver(), chosen))
+def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s: None = None) -> None:
+    _take_each(selector, chosen, partial(inject, selector))
 
 
 def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_FaultOfLinks]:
@@ -100,8 +113,7 @@ def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_Fa
 
 
 def _change_links(selector: LabSelector, fault: _FaultOfLinks, _wait_s: None = None) -> None:
-    driver = selector.driver()
-    asyncio.run(_inject_in_turn(selector, driver, _for_each_node(driver.definition, fault)))
+    _inject_each(selector, _for_each_node(selector.driver().definition, fault))
 
 
 def _command(
@@ -117,7 +129,7 @@ def _command(
     notes = [f"{_EXPLAINED[field.ref]}: {field.description}" for field in kind.fields() if field.ref in _EXPLAINED]
     if several or is_of_links:
         notes.append(
-            "With several targets, all names are checked first. They are then taken in turn, until one is refused."
+            "With several targets, all names are checked first. Each is then taken, also if another is refused."
         )
     derived.epilog = "\n\n".join(notes) or None
     return derived
@@ -138,12 +150,11 @@ def _start(
     if len(modes) > 1:
         given = " and ".join(f"--{mode}" for mode in modes)
         raise Failure(Exit.USAGE, f"{given} cannot be combined", "use only one")
-    if len(chosen) > 1:
-        if modes == ["force-quorum"]:
-            raise Failure(Exit.USAGE, "--force-quorum is for one node", "force one, and then start the others")
-        asyncio.run(_require_targets(selector.driver(), chosen))
-    for fault in chosen:
-        _start_one(selector, replace(fault, mode=modes[0]) if modes else fault, clear_quarantine=clear_quarantine)
+    if len(chosen) > 1 and modes == ["force-quorum"]:
+        raise Failure(Exit.USAGE, "--force-quorum is for one node", "force one, and then start the others")
+    if modes:
+        chosen = [replace(fault, mode=modes[0]) for fault in chosen]
+    _take_each(selector, chosen, partial(_start_one, selector, clear_quarantine=clear_quarantine))
 
 
 def _start_one(selector: LabSelector, fault: StartProcess, *, clear_quarantine: bool) -> None:
@@ -181,10 +192,8 @@ heal = _command(
 
 
 def _break_vm(selector: LabSelector, chosen: list[BreakVm], _wait_s: None, *, how: str, service: str | None) -> None:
-    if len(chosen) > 1:
-        asyncio.run(_require_targets(current_driver(selector), chosen))
-    for fault in chosen:
-        _inject_observed(selector, replace(fault, fault=how if service is None else f"service:{service}"))
+    how = how if service is None else f"service:{service}"
+    _take_each(selector, [replace(fault, fault=how) for fault in chosen], partial(_inject_observed, selector))
 
 
 break_vm = _command(

@@ -111,6 +111,15 @@ def test_fault_checks_all_targets_before_it_takes_each(hvc: Hvc) -> None:
     ok(hvc, "kill hyperv-2 hyperv-3")
     assert hvc("wipe", "hyperv-2", "array").returncode == Exit.NOT_FOUND
     assert ok(hvc, "wipe hyperv-2 hyperv-3").count("erased") == 2
+    partly = hvc("start", "hyperv-1", "hyperv-2", "hyperv-3")
+    assert (partly.returncode, partly.stdout.count("started")) == (Exit.REFUSED, 2)
+    assert "HyperV-1 is already running" in partly.stderr
+
+
+def test_log_takes_the_tail_option_of_docker(hvc: Hvc) -> None:
+    whole = ok(hvc, "logs D1").splitlines()
+    assert len(whole) > 1
+    assert ok(hvc, "logs D1 --tail 1").splitlines() == whole[-1:]
 
 
 def test_link_fault_takes_several_nodes_and_checks_all_before_the_first(hvc: Hvc) -> None:

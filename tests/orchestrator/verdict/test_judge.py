@@ -95,6 +95,21 @@ def test_unserved_vm_on_a_working_host_is_owed_no_failover() -> None:
     assert RunTimeline(run.records).failovers() == []
 
 
+@pytest.mark.parametrize(("was_down_before", "failed"), [(True, ACCOUNTED), (False, FAILS_OVER)])
+def test_lost_host_is_not_blamed_for_a_vm_that_could_not_start_before(was_down_before: bool, failed: str) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.condition = replace(run.condition, obstacle="it cannot boot")
+    if was_down_before:
+        run.observe()
+        run.down(10)
+    run.inject()
+    run.observe({"HV3": "is dead"})
+    run.down(5)
+    run.repair()
+    assert run.problems() == {failed: "failed"}
+
+
 def test_vm_that_the_cluster_leaves_offline_has_not_failed_over() -> None:
     run = ImaginedRun(WATCH)
     run.condition = replace(run.condition, stranded="its priority is No Auto Start")
