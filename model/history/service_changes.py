@@ -153,7 +153,7 @@ def _goes_down(group: _ServedGroup, reason: str, at_us: int) -> _Line:
     group.is_down, group.fault_us = True, None
     if group.served_us and at_us - group.served_us >= LATE_US:
         last_served = datetime.fromtimestamp(group.served_us / US_PER_S, UTC)
-        reason += f"; it was last served at {last_served:%H:%M:%S} UTC"
+        reason += f"; the last successful check was at {last_served:%H:%M:%S} UTC"
     return _Line(NOT_SERVED, "is no longer served", reason)
 
 

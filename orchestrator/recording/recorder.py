@@ -202,10 +202,10 @@ class RunRecorder:
 
     # What the run itself does
 
-    def say(self, text: str) -> None:
-        """Show a line of progress, with the time of day."""
+    def say(self, text: str, age_s: float = 0.0) -> None:
+        """Show a line of progress, with the time of day of the moment `age_s` ago."""
         if self._progress is not None:
-            self._progress(f"{self.timeline.time_of_day(time.monotonic())} UTC  {text}")
+            self._progress(f"{self.timeline.time_of_day(time.monotonic() - age_s)} UTC  {text}")
 
     def note(self, text: str) -> None:
         """Record, once, something that the run assumes or leaves out."""
@@ -235,8 +235,9 @@ class RunRecorder:
         self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, at_s=at_s))
         return number
 
-    def end_fault(self, number: int, no_effect: str = "") -> None:
-        self.history.add(rec.FaultEnded(number, no_effect))
+    def end_fault(self, number: int, no_effect: str = "", *, age_s: float = 0.0) -> None:
+        """Record a `FaultEnded` for the moment `age_s` ago."""
+        self.history.add(rec.FaultEnded(number, no_effect, at_s=time.monotonic() - age_s))
 
     def group(self, name: str) -> FollowedGroup | None:
         """Return the VM or role with this name, if it has a client."""

@@ -51,6 +51,14 @@ class VisibleFault:
     change: tuple[str, str, str] | None = None
     """The process, its new state and the network, if a container engine can tell when the fault began."""
 
+    def is_ended_by(self, other: VisibleFault) -> bool:
+        """Return True if this fault froze the process that `other` has killed."""
+        if self.change is None or other.change is None:
+            return False
+        process = self.change[0]
+        is_frozen = self.change == (process, ProcessState.FROZEN.value, "")
+        return is_frozen and other.change == (process, ProcessState.DEAD.value, "")
+
 
 def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> Iterator[VisibleFault]:
     """Yield the processes that are dead or frozen, and the networks from which Docker has disconnected them."""

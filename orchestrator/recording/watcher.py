@@ -94,20 +94,31 @@ class FaultWatcher:
             visible = {fault.text: fault for fault in self._visible(members)}
             self._begin_missed_restarts(members)
             self._begin_power_cut()
-            for text in [text for text in self._active if text not in visible]:
-                self._end(text)
-            for text, fault in visible.items():
-                if text not in self._active:
-                    self._begin(fault, await self._age_s(fault, seen_us))
+            new = [fault for text, fault in visible.items() if text not in self._active]
+            for text, (_, fault) in list(self._active.items()):
+                if text not in visible and not any(fault.is_ended_by(other) for other in new):
+                    self._end(text)
+            for fault in new:
+                onset_us = await self._onset_us(fault, seen_us)
+                age_s = (wall_clock_us() - onset_us) / US_PER_S
+                self._end_replaced(fault, age_s)
+                self._begin(fault, age_s)
             self._notice_recovery()
 
-    async def _age_s(self, fault: VisibleFault, seen_us: int) -> float:
-        """Return how long ago a container's fault began. A busy engine lists a killed container only seconds later."""
+    async def _onset_us(self, fault: VisibleFault, seen_us: int) -> int:
+        """Return when a container's fault began. A busy engine lists a killed container only seconds later."""
         if fault.change is None or not isinstance(self._driver, Compose):
-            return (wall_clock_us() - seen_us) / US_PER_S
+            return seen_us
         after_us = self._ended_us.get(fault.text, self._began_us)
-        at_us = await self._driver.changed_at(*fault.change, after_us=after_us) or seen_us
-        return (wall_clock_us() - min(at_us, seen_us)) / US_PER_S
+        return min(await self._driver.changed_at(*fault.change, after_us=after_us) or seen_us, seen_us)
+
+    def _end_replaced(self, new: VisibleFault, age_s: float) -> None:
+        """Record the end of a freeze whose process was killed. Nothing was repaired."""
+        for text, (number, fault) in list(self._active.items()):
+            if fault.is_ended_by(new):
+                del self._active[text]
+                self._ended_us[text] = wall_clock_us()
+                self._recorder.end_fault(number, age_s=age_s)
 
     def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
         yield from process_faults(self._recorder.clusters[rec.HOSTS].snapshot.definition, members)
@@ -145,7 +156,7 @@ class FaultWatcher:
             self._begin(power_cut(reset))
 
     def _begin(self, fault: VisibleFault, age_s: float = 0.0) -> None:
-        self._recorder.say(fault.text)
+        self._recorder.say(fault.text, age_s)
         number = self._recorder.begin_fault(
             fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, age_s=age_s
         )

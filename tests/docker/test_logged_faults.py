@@ -118,7 +118,7 @@ async def _assert_console_lists(lines: list[LogLine]) -> None:
             rows = page.get_by_role("row").filter(has_text=headline.partition(" (")[0])
             if line.source != "client":  # each has its own client
                 rows = rows.filter(has_text=line.time.partition(".")[0]).filter(
-                    has_text=reason.partition("; it was last served")[0]
+                    has_text=reason.partition("; the last successful check was")[0]
                 )
             await expect(rows.first).to_be_visible(timeout=SOON_MS)
         await browser.close()

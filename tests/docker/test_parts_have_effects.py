@@ -7,6 +7,7 @@ import contextlib
 import json
 import re
 import subprocess
+import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -176,13 +177,24 @@ async def test_watch_dates_a_kill_by_its_event_although_the_engine_lists_it_late
 ) -> None:
     async with running(tmp_path) as project:
         driver = Compose(NAME)
-        watch = ChaosRun(driver, ChaosOptions(WAIT_S, 1, Criteria(watch=True, containers=True)), progress=print)
+        lines: list[str] = []
+        has_seen_freeze = asyncio.Event()
+
+        def show(line: str) -> None:
+            lines.append(line)
+            if line.endswith("freeze switch"):
+                has_seen_freeze.set()
+
+        watch = ChaosRun(driver, ChaosOptions(WAIT_S, 1, Criteria(watch=True, containers=True)), progress=show)
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(watch.run())
             await watch.began.wait()
+            await docker("pause", f"{NAME}-switch-1")
+            await asyncio.wait_for(has_seen_freeze.wait(), WAIT_S)
             with monkeypatch.context() as patch:
                 patch.setattr(driver, "members", AsyncMock(return_value=await driver.members()))
                 await docker("kill", f"{NAME}-switch-1")
+                killed_s = time.monotonic()
                 await asyncio.sleep(10)
             await asyncio.sleep(2)
             await docker("start", f"{NAME}-switch-1")
@@ -190,6 +202,10 @@ async def test_watch_dates_a_kill_by_its_event_although_the_engine_lists_it_late
             watch.stop.set()
         verdict = watching.result().verdict
         assert verdict.outcome.value == "passed", verdict.headline
+        freeze, kill = verdict.timeline.faults.values()
+        assert freeze.repaired_s <= kill.began.at_s <= killed_s
+        assert f"{verdict.timeline.time_of_day(kill.began.at_s)} UTC  kill switch" in lines
+        assert not any(line.endswith("repaired: freeze switch") for line in lines)
 
 
 async def test_witness_server_exists_only_on_request_and_down_removes_it(tmp_path: Path) -> None:

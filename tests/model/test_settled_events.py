@@ -77,12 +77,15 @@ def test_requests_that_time_out_at_the_old_host_are_no_new_outage() -> None:
 
 def test_client_reports_an_outage_that_no_node_has_logged() -> None:
     found = lines(check(10, "no reply"), check(11, "no reply"), check(12, "no reply"), check(13))
-    assert found == ["11 D1 is no longer served: no reply; it was last served at 00:00:09 UTC", "13 D1 is served again"]
+    assert found == [
+        "11 D1 is no longer served: no reply; the last successful check was at 00:00:09 UTC",
+        "13 D1 is served again",
+    ]
 
 
 def test_outage_that_the_nodes_notice_late_has_the_time_of_the_last_reply() -> None:
     found = lines(check(10), check(11, "no reply", took_s=3), fact(15, 2, "NODE_DOWN", peer=1))
-    assert "15 D1 is no longer served: it ran on A; it was last served at 00:00:10 UTC" in found
+    assert "15 D1 is no longer served: it ran on A; the last successful check was at 00:00:10 UTC" in found
 
 
 @pytest.mark.parametrize("state", ["dead", "frozen"])
@@ -101,7 +104,7 @@ def test_fault_is_not_called_harmless_while_requests_fail() -> None:
     found = lines(process_changed(us(10), "san", "frozen"), *(check(second, "no reply") for second in range(13, 20)))
     assert found == [
         "10 The array is frozen",
-        "14 D1 is no longer served: no reply; it was last served at 00:00:09 UTC",
+        "14 D1 is no longer served: no reply; the last successful check was at 00:00:09 UTC",
     ]
 
 
