@@ -35,6 +35,8 @@ _RETRIED: Final = frozenset((
     "WITNESS_MISSING", "CLOUD_WITNESS_UNREACHABLE", "CLOUD_WITNESS_BARRED", "JOIN_REFUSED", "PATH_SLOW",
 ))  # fmt: skip
 """Failed attempts. A change of state is never counted, because its order among the others matters."""
+PUBLISHED_PORTS: Final = "Docker may interrupt the published ports while it changes this, which no check here sees"
+"""The caveat for a change of a switch's networks. The lab's clients reach the switch directly."""
 _ENDS_RETRIES: Final = frozenset(("WITNESS_HELD", "NODE_UP"))
 _FAULTS: Final = frozenset((
     "NODE_DOWN", "NODE_ISOLATED", "NETWORK_DOWN", "NETWORK_PARTITIONED", "INTERFACE_FAILED", "PATH_DOWN", "LINK_DOWN",
@@ -191,6 +193,7 @@ class EventList:
         headline = headline_of(fact, self.definition)
         if fact.kind in (PROCESS, CONNECTION):
             level = "Fault" if is_observed_fault(fact) else "Information"
-            return ClusterEvent([fact], level, headline, "", self.definition)
+            is_switch = fact.kind == CONNECTION and fact.about["process"] == "switch"
+            return ClusterEvent([fact], level, headline, PUBLISHED_PORTS if is_switch else "", self.definition)
         level = level_of(fact.kind, fact.event_id).name.capitalize()
         return ClusterEvent([fact], level, headline, with_node_names(fact.reason, self.definition), self.definition)

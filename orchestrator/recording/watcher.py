@@ -9,6 +9,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
+from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
@@ -157,6 +158,9 @@ class FaultWatcher:
 
     def _begin(self, fault: VisibleFault, age_s: float = 0.0) -> None:
         self._recorder.say(fault.text, age_s)
+        process, _, network = fault.change or ("", "", "")
+        if network and process.startswith("switch"):
+            self._recorder.note(f"{fault.text}: {PUBLISHED_PORTS}")
         number = self._recorder.begin_fault(
             fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, age_s=age_s
         )

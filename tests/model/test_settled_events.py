@@ -158,3 +158,8 @@ def test_fault_that_is_reported_after_its_symptom_was_printed_is_not_dated_after
     events.add([process_changed(us(10.3), "san", "dead")])
     (death,) = events.settle(us(16), CLUSTER)
     assert (death.text, death.fact.wall_us) == ("The array is dead", us(10))
+
+
+def test_reconnected_switch_says_that_its_published_ports_are_not_checked() -> None:
+    (found,) = lines(connection_changed(us(10), "switch", "heartbeat-a", 0, connected=True))
+    assert "published ports" in found
