@@ -124,6 +124,13 @@ def process_fault(cluster: ClusterDefinition, member: LabMember, verb: str) -> V
     return VisibleFault(f"freeze-{noun}", text, impact)
 
 
+def orderly_stop(host: str) -> VisibleFault:
+    """Return the fault for a host whose process has ended after it left the cluster gracefully."""
+    return VisibleFault(
+        "stop", f"stop {host}", FaultImpact.FAILOVER, (Submit(op.Stop(host)),), faults.StartProcess(host)
+    )
+
+
 def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     """Return the fault for an entry in the lab's table of link faults."""
     text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"

@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
+from model.scenario.faults import KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.verdict import records as rec
@@ -21,7 +22,15 @@ from .conditions import onset_s
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
 from .schedule import FaultSchedule
-from .visible_faults import VisibleFault, link_fault, power_cut, process_fault, process_faults, stopped_group
+from .visible_faults import (
+    VisibleFault,
+    link_fault,
+    orderly_stop,
+    power_cut,
+    process_fault,
+    process_faults,
+    stopped_group,
+)
 
 POLL_S: Final = 0.2
 
@@ -77,7 +86,7 @@ class FaultWatcher:
     @property
     def unrepaired(self) -> list[str]:
         """The faults that are in force."""
-        return list(self._active)
+        return [fault.text for _, fault in self._active.values()]
 
     async def _run(self) -> None:
         while self._task is not None:
@@ -93,18 +102,35 @@ class FaultWatcher:
             members = await self._driver.members()
             seen_us = wall_clock_us()
             visible = {fault.text: fault for fault in self._visible(members)}
-            self._begin_missed_restarts(members)
+            await self._begin_missed_restarts(members)
             self._begin_power_cut()
             new = [fault for text, fault in visible.items() if text not in self._active]
             for text, (_, fault) in list(self._active.items()):
                 if text not in visible and not any(fault.is_ended_by(other) for other in new):
                     self._end(text)
             for fault in new:
-                onset_us = await self._onset_us(fault, seen_us)
-                age_s = (wall_clock_us() - onset_us) / US_PER_S
-                self._end_replaced(fault, age_s)
-                self._begin(fault, age_s)
+                await self._begin_observed(fault, await self._onset_us(fault, seen_us))
             self._notice_recovery()
+
+    async def _begin_observed(self, fault: VisibleFault, onset_us: int) -> None:
+        """Record a fault. A host that was stopped looks as dead as a killed one, so the logs decide."""
+        recorded = fault
+        match fault.steps:
+            case (KillProcess(target=host),) if stop_us := await self._orderly_stop_us(host, fault):
+                recorded, onset_us = orderly_stop(host), stop_us
+        age_s = (wall_clock_us() - onset_us) / US_PER_S
+        self._end_replaced(fault, age_s)
+        self._begin(recorded, age_s, key=fault.text)
+
+    async def _orderly_stop_us(self, host: str, death: VisibleFault) -> int | None:
+        criteria = self._recorder.timeline.began.criteria
+        if criteria is None or not criteria.watch:  # a scenario records its own stops
+            return None
+        hosts = self._recorder.clusters[rec.HOSTS]
+        await self._recorder.poll()
+        await hosts.read_facts()
+        node = next((node.id for node in hosts.snapshot.definition.nodes if node.name == host), NO_NODE)
+        return self._recorder.timeline.orderly_stop_us(node, self._ended_us.get(death.text, self._began_us))
 
     async def _onset_us(self, fault: VisibleFault, seen_us: int) -> int:
         """Return when a container's fault began. A busy engine lists a killed container only seconds later."""
@@ -137,14 +163,14 @@ class FaultWatcher:
                 if group is not None and condition is not None and not condition.wanted:
                     yield stopped_group(group, followed.client)
 
-    def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
+    async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""
         for member in members:
             if not member.instance:
                 continue
             fault = process_fault(self._recorder.clusters[rec.HOSTS].snapshot.definition, member, "kill")
             if self._instances.get(member.name, member.instance) != member.instance and fault.text not in self._active:
-                self._begin(fault)
+                await self._begin_observed(fault, wall_clock_us())
             self._instances[member.name] = member.instance
 
     def _begin_power_cut(self) -> None:
@@ -156,7 +182,8 @@ class FaultWatcher:
         if reset and criteria is not None and criteria.watch and power_cut(reset).text not in self._active:
             self._begin(power_cut(reset))
 
-    def _begin(self, fault: VisibleFault, age_s: float = 0.0) -> None:
+    def _begin(self, fault: VisibleFault, age_s: float = 0.0, key: str = "") -> None:
+        """Record a fault. `key` is the text under which `_visible` yields it, if that differs."""
         self._recorder.say(fault.text, age_s)
         process, _, network = fault.change or ("", "", "")
         if network and process.startswith("switch"):
@@ -164,7 +191,7 @@ class FaultWatcher:
         number = self._recorder.begin_fault(
             fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, age_s=age_s
         )
-        self._active[fault.text] = (number, fault)
+        self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()
         for step in fault.steps:
             self.schedule.action(step)
@@ -175,7 +202,7 @@ class FaultWatcher:
     def _end(self, text: str) -> None:
         number, fault = self._active.pop(text)
         self._ended_us[text] = wall_clock_us()
-        self._recorder.say(f"  repaired: {text}")
+        self._recorder.say(f"  repaired: {fault.text}")
         self._recorder.end_fault(number)
         if fault.repair is not None:
             self.schedule.catch_up()

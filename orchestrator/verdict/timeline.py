@@ -84,6 +84,8 @@ class RunTimeline:
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
+        self._leaving_us: dict[int, int] = {}  # by the id of the host
+        self._left_us: dict[int, int] = {}
         self.end_s = 0.0
         """The time of `ended`, or of the latest record."""
         for record in records:
@@ -144,6 +146,18 @@ class RunTimeline:
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
         if record.cluster == rec.HOSTS and fact.code == FactCode.RESET:
             self.resets.add((fact.about["group"], fact.about["fencing_token"]))
+        if record.cluster == rec.HOSTS and fact.kind == "NODE_LEAVING":
+            self._leaving_us[fact.node] = fact.wall_us
+        if record.cluster == rec.HOSTS and fact.kind == "NODE_DOWN" and fact.code == FactCode.NODE_STOPPED:
+            self._left_us[fact.number("peer")] = fact.wall_us
+
+    def orderly_stop_us(self, host: int, after_us: int) -> int | None:
+        """Return the wall time at which a host began to stop, if it has left gracefully since `after_us`."""
+        left_us = self._left_us.get(host, 0)
+        if left_us <= after_us:
+            return None
+        leaving_us = self._leaving_us.get(host, 0)  # the host may have exited before its own log was read
+        return leaving_us if after_us < leaving_us < left_us else left_us
 
     def _guests(self, record: rec.HistoryRecord) -> None:
         match record:

@@ -127,6 +127,17 @@ def test_watch_records_link_faults_and_saves_them_as_steps(lab: Lab) -> None:
     assert [type(step.action) for step in steps if step.action] == [CutBuses, DegradeLinks]
 
 
+def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab) -> None:
+    script = f"""set -e
+        hvc() {{ "{PROGRAM}" "$@"; }}
+        hvc stop HyperV-1; sleep 2; hvc start HyperV-1; hvc wait; hvc kill HyperV-1; sleep 2; hvc start HyperV-1
+    """
+    result = json.loads(lab.ok("chaos", "--watch", f"--workload={script}", "--json"))
+    assert [fault["text"] for fault in result["faults"]] == ["stop HyperV-1", "kill HyperV-1"]
+    steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
+    assert [step.action.kind.NAME for step in steps if step.action] == ["stop", "start", "kill", "start"]
+
+
 def test_array_that_drops_acknowledged_writes_fails_the_run(lab: Lab) -> None:
     blocks = lab.folder / "data" / "array" / "lun-2.blocks"
     script = f"""set -e

@@ -140,7 +140,7 @@ def test_drained_node_gets_vm_back_by_failback_policy(fresh: Lab) -> None:
     assert (refused.returncode, "move it first" in refused.stderr) == (Exit.REFUSED, True)
     fresh.ok("set", "group", "d1", "auto_failback=true", "anti_affinity_class_names=web,db")
     assert "already" in fresh.ok("set", "group", "D1", "auto_failback=true")
-    assert fresh.ok("drain", owner).strip() == f"{owner} is drained and paused"
+    assert fresh.ok("drain", owner).strip() == f"{owner} is drained and paused", fresh.ok("why", "Cluster Group")
     assert fresh.d1()["owner"] != owner
     assert fresh.ok("resume", owner, "--failback", "policy").strip() == f"{owner} is resumed; failed back: D1"
     assert (fresh.d1()["owner"], fresh.d1()["state"]) == (owner, "ONLINE")
