@@ -23,6 +23,10 @@ _KINDS: Final = {kind.value: kind for kind in NODE_LINKS} | {
     "peer": LinkKind.PEERS,
     "san": LinkKind.ARRAY,
 }
+_STORAGE: Final = "storage"
+_OF_CLIENTS: Final = ("clients", "switch")
+_OF_BUSES: Final = ("heartbeat-", "bus-")
+"""The names of Docker networks and services that stand for links, or how they begin."""
 _SPELLINGS: Final = "bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness"
 
 
@@ -46,20 +50,20 @@ def without_docker_names(cluster: ClusterDefinition, links: Iterable[str]) -> It
     """Yield links as `parse_link` reads them. A Docker network or a service stands for the links that need it."""
     for link in links:
         name = link.lower()
-        if name == "storage":
+        if name == _STORAGE:
             yield from ("array",) if cluster.file_witness is None else ("array", "witness")
-        elif name in ("clients", "switch"):
+        elif name in _OF_CLIENTS:
             yield "network"
-        elif name.startswith(("heartbeat-", "bus-")):
+        elif name.startswith(_OF_BUSES):
             yield f"bus:{link}"
         else:
             yield link
 
 
-def is_link(cluster: ClusterDefinition, text: str) -> bool:
-    """Return True if `text` has the form of a node's link, whether or not the cluster has that link."""
-    link = next(without_docker_names(cluster, [text]))
-    return link.partition(":")[0].lower() in _KINDS
+def is_link(text: str) -> bool:
+    """Return True if `text` has the form of a node's link, whether or not a cluster has that link."""
+    name = text.partition(":")[0].lower()
+    return name in (*_KINDS, _STORAGE, *_OF_CLIENTS) or name.startswith(_OF_BUSES)
 
 
 def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[str, ...]:

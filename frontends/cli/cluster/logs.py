@@ -215,7 +215,7 @@ def event(
 @click.command()
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=complete.groups_and_nodes)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
-@click.option("--last", "--tail", type=click.IntRange(min=1), metavar="N", help="Begin with the last N entries.")
+@click.option("--tail", "last", type=click.IntRange(min=1), metavar="N", help="Begin with the last N entries.")
 @_NODES
 @click.option(
     "-k",

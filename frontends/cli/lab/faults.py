@@ -100,7 +100,7 @@ def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_Fa
     nodes = {node.name.lower() for node in cluster.nodes} | {str(node.id) for node in cluster.nodes}
     targets = [fault.target]
     links = list(fault.links)
-    while links and links[0].lower() in nodes and not is_link(cluster, links[0]):
+    while links and links[0].lower() in nodes and not is_link(links[0]):
         targets.append(links.pop(0))
     if len(targets) == 1 or is_domain(fault.target):
         return [fault]
@@ -113,7 +113,10 @@ def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_Fa
 
 
 def _change_links(selector: LabSelector, fault: _FaultOfLinks, _wait_s: None = None) -> None:
-    _inject_each(selector, _for_each_node(selector.driver().definition, fault))
+    if fault.links and not is_link(fault.links[0]):
+        _inject_each(selector, _for_each_node(selector.driver().definition, fault))
+    else:
+        inject(selector, fault)
 
 
 def _command(
