@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from model.cluster.definition import ClusterDefinition
@@ -149,11 +148,16 @@ class ServiceChanges:
         return facts
 
 
+def _time_of_day(wall_us: int) -> str:
+    minutes, second = divmod(wall_us // US_PER_S, 60)
+    hours, minute = divmod(minutes, 60)
+    return f"{hours % 24:02}:{minute:02}:{second:02}"
+
+
 def _goes_down(group: _ServedGroup, reason: str, at_us: int) -> _Line:
     group.is_down, group.fault_us = True, None
     if group.served_us and at_us - group.served_us >= LATE_US:
-        last_served = datetime.fromtimestamp(group.served_us / US_PER_S, UTC)
-        reason += f"; the last successful check was at {last_served:%H:%M:%S} UTC"
+        reason += f"; the last successful check was at {_time_of_day(group.served_us)} UTC"
     return _Line(NOT_SERVED, "is no longer served", reason)
 
 
