@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 from model import operations as op
 from model.cluster.settings import CORE_GROUP
-from model.cluster.vocabulary import GroupState, NodeId, NodeState
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.operations.cluster import require_cluster
 from model.status.view import GroupView
@@ -30,8 +30,8 @@ from .steps import Caller, run
 
 HANDOVER_S: Final = 30.0
 """How long an evicted node of a secure lab keeps its access, at most, to hand over its vote and its leadership."""
-CORE_MOVE_S: Final = 3.0
-"""How long a drained leader may take to begin the move of Cluster Group: a heartbeat and one commit."""
+MIN_CORE_MOVE_S: Final = 3.0
+"""How long a drained leader may take to begin the move of Cluster Group, if the detection time is not longer."""
 
 
 @run.register
@@ -57,8 +57,10 @@ async def _core_group_leaves(caller: Caller, drained: NodeId) -> bool:
     def has_begun(now: Snapshot) -> bool:
         return now.best is not None and (bool(now.best.core.moving_to) or now.best.core.owner != drained)
 
+    # It takes a heartbeat and one commit, but the cluster tolerates a node that stalls for up to the detection time.
+    detection_s = caller.observer.driver.definition.timing().detection / US_PER_S
     try:
-        await caller.observer.until(has_begun, f"{CORE_GROUP} to move", CORE_MOVE_S)
+        await caller.observer.until(has_begun, f"{CORE_GROUP} to move", max(MIN_CORE_MOVE_S, detection_s))
     except Failure as error:
         if error.status is not Exit.TIMEOUT:
             raise

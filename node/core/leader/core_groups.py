@@ -24,8 +24,10 @@ from node.core.placement.core_owners import obstacle_to_leading, obstacle_to_own
 from node.core.quorum.witness import HoldState, Witness
 from node.core.raft.state import RaftState
 
-MAX_HANDOVERS: Final = 3
-"""How often the leader asks the target to take over. Meanwhile it has no lease, so it must give up soon."""
+MIN_HANDOVERS: Final = 3
+"""How often the leader asks the target to take over, at least. It asks once per heartbeat."""
+HANDOVER_SHARE: Final = 0.3
+"""The share of the detection time for which it keeps asking. Meanwhile it has no lease, so it must give up soon."""
 MOVE_DETECTIONS: Final = 2
 """The detection periods in which the target must get a vote and catch up."""
 RETRY_DETECTIONS: Final = 30
@@ -181,12 +183,17 @@ class CoreGroupPlanner:
             can_lead = self._votes(target) or not state.log.configuration.voters
             if not (is_quiet and can_lead and self._is_fresh(now, target)):
                 return NO_NODE
-        elif self._handovers >= MAX_HANDOVERS:
+        elif self._handovers >= self._max_handovers():
             self._handovers = 0
             self._move = (target.id, now)  # which makes the next plan cancel the move
             return NO_NODE
         self._handovers += 1
         return target.id
+
+    def _max_handovers(self) -> int:
+        """Return how often to ask. A cluster that tolerates slow nodes must also tolerate a slow successor."""
+        timing = self._context.timing
+        return max(MIN_HANDOVERS, int(HANDOVER_SHARE * timing.shortest_detection / timing.delay))
 
     def _is_fresh(self, now: Instant, member: Member) -> bool:
         peer = self._beats.peers.get(member.id)

@@ -8,9 +8,9 @@ from model import operations as op
 from model.cluster.core_groups import WITNESS, CoreGroups
 from model.cluster.definition import FileWitnessKind
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
-from model.cluster.vocabulary import NO_NODE, ResourceState
+from model.cluster.vocabulary import NO_NODE, US_PER_S, ResourceState
 from model.history.facts import FactKind
-from model.scenario.faults import CutBuses, CutLinks, HealLinks, KillWitness, PartitionNodes
+from model.scenario.faults import CutBuses, CutLinks, FreezeProcess, HealLinks, KillWitness, PartitionNodes, ThawProcess
 from model.status import redundancy
 from model.status.cluster_view import ClusterView
 from model.values import replace
@@ -20,7 +20,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
-from tests.sim.lab import database, leader, owners, perform, running, send_request, since, votes, wait
+from tests.sim.lab import database, leader, owners, perform, requested, running, send_request, since, votes, wait
 
 DISK = "Cluster Disk 1"
 ONLINE, OFFLINE, FAILED = ResourceState.ONLINE, ResourceState.OFFLINE, ResourceState.FAILED
@@ -180,6 +180,26 @@ def test_drained_leader_gives_up_both_groups(witness: bool) -> None:
     assert send_request(world, op.Pause(drained.name, drain=True), seconds=30).ok
     assert (leader(world), core(world).owner, core(world).storage_owner) == (other, other.node, other.node)
     assert core(world).reason == f"{drained.name} was drained"
+    assert not since(world, 0, FactKind.QUORUM_LOST)
+
+
+@pytest.mark.parametrize(("threshold", "stall_s", "moves"), [(10, 7, False), (40, 7, True), (40, 30, False)])
+def test_leader_waits_for_a_stalled_successor_in_proportion_to_the_threshold(
+    threshold: int, stall_s: int, moves: bool
+) -> None:
+    world = running(Plan(nodes=3, vms=1, properties=(("same_subnet_threshold", threshold),)))
+    drained = leader(world)
+    drained.deliver(requested(op.Pause(drained.name, drain=True)))
+    deadline = world.now + 60 * US_PER_S
+    while not core(world).moving_to:
+        assert world.now < deadline
+        wait(world, 0.005)
+    target = world.machines[core(world).moving_to]
+    FaultInjector(world).inject(FreezeProcess(target.name))
+    wait(world, stall_s)
+    FaultInjector(world).inject(ThawProcess(target.name))
+    wait(world, 10)
+    assert (leader(world) is target) == moves
     assert not since(world, 0, FactKind.QUORUM_LOST)
 
 
