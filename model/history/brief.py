@@ -148,7 +148,9 @@ def _process_subject(name: str) -> str:
         return f"The broker {name.lower()}"
     if name.startswith(_GUEST_SWITCH):
         return f"The virtual switch {name.lower()}"
-    return {"san": "The array", "switch": "The virtual switch"}.get(name, f"The {name} server")
+    return {"san": "The array", "switch": "The virtual switch", "witness": "The witness server"}.get(
+        name, f"The {name}"
+    )
 
 
 def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:

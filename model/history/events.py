@@ -37,6 +37,8 @@ _RETRIED: Final = frozenset((
 """Failed attempts. A change of state is never counted, because its order among the others matters."""
 PUBLISHED_PORTS: Final = "Docker may interrupt the published ports while it changes this, which no check here sees"
 """The caveat for a change of a switch's networks. The lab's clients reach the switch directly."""
+_OWN_CLIENTS: Final = "its clients may see an outage that other clients do not"
+_CONNECTION_CAVEATS: Final = {"switch": PUBLISHED_PORTS, "console": _OWN_CLIENTS, "orchestrator": _OWN_CLIENTS}
 _ENDS_RETRIES: Final = frozenset(("WITNESS_HELD", "NODE_UP"))
 _FAULTS: Final = frozenset((
     "NODE_DOWN", "NODE_ISOLATED", "NETWORK_DOWN", "NETWORK_PARTITIONED", "INTERFACE_FAILED", "PATH_DOWN", "LINK_DOWN",
@@ -193,7 +195,7 @@ class EventList:
         headline = headline_of(fact, self.definition)
         if fact.kind in (PROCESS, CONNECTION):
             level = "Fault" if is_observed_fault(fact) else "Information"
-            is_switch = fact.kind == CONNECTION and fact.about["process"] == "switch"
-            return ClusterEvent([fact], level, headline, PUBLISHED_PORTS if is_switch else "", self.definition)
+            caveat = _CONNECTION_CAVEATS.get(fact.about["process"], "") if fact.kind == CONNECTION else ""
+            return ClusterEvent([fact], level, headline, caveat, self.definition)
         level = level_of(fact.kind, fact.event_id).name.capitalize()
         return ClusterEvent([fact], level, headline, with_node_names(fact.reason, self.definition), self.definition)

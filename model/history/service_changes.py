@@ -71,6 +71,7 @@ class _ServedGroup:
         served_us: When the latest successful check was sent.
         contradictions: How many checks in a row have disagreed with `runs`.
         fault_us: The time of the latest fault whose effect on the group has not been said yet.
+        recovered_us: When its latest outage ended.
     """
 
     host: str
@@ -81,6 +82,7 @@ class _ServedGroup:
     served_us: int = 0
     contradictions: int = 0
     fault_us: int | None = None
+    recovered_us: int = 0
     migrates: bool = False
     fails_over: bool = False
 
@@ -114,6 +116,8 @@ class ServiceChanges:
                 self._groups[change.group] = _ServedGroup(state.host, known_us)
             return []
         if state.phase is None:
+            if group.is_down or group.fails_over:
+                group.recovered_us, group.fault_us = cause.wall_us, None
             lines = list(_recovery(group, state.host, is_real=change.group in cluster.real_vms))
         else:
             lines = list(_interruption(group, state, cause))
@@ -122,9 +126,9 @@ class ServiceChanges:
         return [replace(line.about(change.group, cause.wall_us), node=cause.node) for line in lines]
 
     def note_fault(self, at_us: int) -> None:
-        """Ask for a line about the groups that turn out to be unaffected by a fault."""
+        """Ask for a line about the groups that turn out to be unaffected by a fault, which may be reported late."""
         for group in self._groups.values():
-            if group.is_checked and not group.is_down:
+            if group.is_checked and not group.is_down and group.recovered_us < at_us:
                 group.fault_us = at_us
 
     def apply_checks(self, results: CheckResults) -> list[RecordedFact]:
@@ -169,7 +173,7 @@ def _checked(group: _ServedGroup, error: str, at_us: int) -> Iterator[_Line]:
     if error and not group.is_down:
         yield _goes_down(group, error, at_us)
     elif not error and group.is_down:
-        group.is_down = False
+        group.is_down, group.recovered_us = False, at_us
         yield _Line(SERVED_AGAIN, "is served again")
 
 

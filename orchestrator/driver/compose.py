@@ -33,7 +33,7 @@ from runtime.security.credentials import Credentials
 
 from . import compose_credentials, compose_projects
 from .driver import Address, Addresses, LabMember, StartMode
-from .engine import PROJECT, Container, ContainerChange, ContainerEngine, Engine
+from .engine import LAB_NETWORKS, PROJECT, Container, ContainerChange, ContainerEngine, Engine
 from .host_data import HostData
 from .known_layout import KnownLayout
 from .project_record import DIRECTORY_PORT, ProjectRecord, switch_of
@@ -159,6 +159,11 @@ class Compose:
         self._switch_ports = SwitchPorts()
         self._engine = proxy or Engine()
         self._is_inside = proxy is not None
+        self.own_service = ""
+        """The service in whose container this process runs, if any. `members` sets it."""
+        self.own_lost_networks: frozenset[str] = frozenset()
+        """The lab's networks that this container had at an earlier call of `members`, and lacked at the latest."""
+        self._own_networks: set[str] = set()
         self._network_lock = asyncio.Lock()
         """Serializes network changes. Concurrent changes can make the engine leak an endpoint, which then prevents
         removal of the network.
@@ -224,6 +229,10 @@ class Compose:
         """Return every process with its current state."""
         processes = processes_of(self.definition, self.record)
         known = await self._engine.containers(self.project)
+        if (own := self._own_container(known)) is not None:
+            self._own_networks.update(network for network in own.networks if network in LAB_NETWORKS)
+            self.own_service = own.service
+            self.own_lost_networks = frozenset(self._own_networks.difference(own.networks))
         members = []
         for name, role, node in processes:
             found = known.get(service_of(name, role))

@@ -8,6 +8,7 @@ from model.cluster.policy import Priority
 from model.cluster.vocabulary import GroupState, ResourceState
 from model.history.brief import with_node_names
 from model.status.cluster_view import group_problem
+from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
 from model.status.view import GroupView
 from model.storage.space import remedy
@@ -22,7 +23,8 @@ def describe(snapshot: Snapshot, name: str) -> str:
     """Return one sentence with the group's state, owner and fencing token, and the cause of any problem."""
     row = snapshot.group(name)
     if row is None:
-        return f"The state of {name} is unknown: no responding node has a record of it."
+        stopped = [f"{process} is {state}" for process, state in snapshot.lab_state().stopped.items()]
+        return f"The state of {name} is unknown: {summarize(['no responding node has a record of it', *stopped])}."
     trouble = present_trouble.around(snapshot, row.owner) if row.desired_online else []
     if not snapshot.quorum:
         return f"{name} is {_without_quorum(snapshot, name)}: {'; '.join(['the cluster has no quorum', *trouble])}."

@@ -12,9 +12,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from model.cluster.resources import HEALTH_PATH
-from model.cluster.vocabulary import US_PER_S, GroupState, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState, NodeId
 from model.history.recorded import FOUND_RUNNING, RecordedFact, connection_changed, observed, process_changed
 from model.history.service_changes import CheckResults
+from model.history.settled_events import NOTICE_US
 from model.status.cluster_view import ClusterView
 from model.values import replace
 from orchestrator.driver.compose import Compose
@@ -31,6 +32,8 @@ RETRY_S: Final = 0.5
 """The delay before reconnecting to a node, and the interval between process checks."""
 GUEST_STREAM_S: Final = 2.0
 """How soon a guest node's stream is renewed. When its VM moves, the old stream may just fall silent."""
+LISTING_US: Final = 10 * US_PER_S
+"""How long after the end of a node's stream a busy container engine may still list the node as running."""
 MAX_CHECKED: Final = 16
 """Only the first VMs and roles of a cluster get a client, so that following a large lab does not slow it down."""
 
@@ -52,6 +55,8 @@ class FactFeed:
         self._newest: dict[NodeId, RecordedFact] = {}
         self._fencing_tokens: dict[str, int] = {}  # by group
         self._changed_us: dict[tuple[str, str], int] = {}  # by process and network
+        self._stream_ended_us: dict[NodeId, int] = {}  # until the node is heard again; 0 once the cause is known
+        self._own_lost_networks: frozenset[str] = frozenset()
         self._incomplete_until_us = 0
         self._began_us = wall_clock_us()
         self._checking = asyncio.Lock()
@@ -61,6 +66,11 @@ class FactFeed:
         self._incomplete_until_us = known.incomplete_until_us
         for fact in known.facts:
             self._remember(fact)
+
+    def complete_until_us(self) -> int:
+        """Return the present time, or else the time of a node's death that is about to be delivered."""
+        now_us = wall_clock_us()
+        return min((at_us for at_us in self._stream_ended_us.values() if now_us - at_us < LISTING_US), default=now_us)
 
     def _remember(self, fact: RecordedFact) -> None:
         self._newest[fact.node] = fact
@@ -112,6 +122,7 @@ class FactFeed:
             try:
                 async with asyncio.timeout(None if self._driver.hosts is None else GUEST_STREAM_S):
                     async for fact in self._observer.facts(node, address, follow=True, start=start):
+                        self._stream_ended_us.pop(node, None)
                         last = self._newest.get(node)
                         # Sequence numbers start over on a wiped node, and a wall clock can be set back.
                         if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
@@ -120,6 +131,8 @@ class FactFeed:
             except TimeoutError:
                 start = self._next_sequence(node)
                 continue
+            if self._driver.hosts is None and node in self._newest:
+                self._stream_ended_us.setdefault(node, wall_clock_us())
             await self.check_processes()  # a broken stream is the first sign that the process has died
             start = 0
             await asyncio.sleep(RETRY_S)
@@ -134,7 +147,20 @@ class FactFeed:
             for member in members:
                 for fact in _changes(before.get(member.name, member), member, seen_us):
                     self._deliver(await self._with_engine_time(fact))
+                if member.node and member.state is not ProcessState.RUNNING:
+                    self._stream_ended_us[member.node] = 0
+            for fact in self._own_changes(seen_us):
+                self._deliver(await self._with_engine_time(fact))
         return any(member.state is not ProcessState.DEAD for member in members)
+
+    def _own_changes(self, at_us: int) -> Iterator[RecordedFact]:
+        """Yield the networks that this process's container has left or joined. Its clients run there."""
+        driver = self._driver
+        if not isinstance(driver, Compose):
+            return
+        before, self._own_lost_networks = self._own_lost_networks, driver.own_lost_networks
+        for network in sorted(before ^ self._own_lost_networks):
+            yield connection_changed(at_us, driver.own_service, network, NO_NODE, connected=network in before)
 
     async def _with_engine_time(self, fact: RecordedFact) -> RecordedFact:
         hosts = self._driver.hosts or self._driver
@@ -145,6 +171,9 @@ class FactFeed:
             process = switch_of(self._driver.initial_definition.name)
         earlier_us = max(self._changed_us.get((process, key), self._began_us) for key in (network, ""))
         at_us = await hosts.changed_at(process, fact.about["state"], network, after_us=earlier_us) or fact.wall_us
+        ended_us = self._stream_ended_us.get(NodeId(fact.number("node")), 0)
+        if fact.about["state"] == ProcessState.DEAD.value and NOTICE_US < at_us - ended_us < LISTING_US:
+            at_us = ended_us  # without a signal from the engine, its first event is the late one of the exit
         self._changed_us[process, network] = at_us
         return replace(fact, wall_us=at_us, monotonic_us=at_us)
 

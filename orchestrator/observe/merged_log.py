@@ -40,6 +40,7 @@ class MergedLog:
             self._events[cluster] = SettledEvents(cluster.driver.definition, guest=cluster is not clusters[0])
         self._redefined = {cluster: asyncio.Event() for cluster in clusters}
         self._is_following = False
+        self._feeds: list[FactFeed] = []
 
     def new_facts(self) -> list[tuple[RecordedFact, ClusterDefinition]]:
         """Return the nodes' facts since the last call, each with its cluster."""
@@ -48,7 +49,9 @@ class MergedLog:
 
     def new_events(self) -> list[ClusterEvent]:
         """Return the events to print since the last call."""
-        now_us = wall_clock_us() if self._is_following else None
+        now_us = None
+        if self._is_following:  # one time for all clusters, because a host's death is also the cause in its guests
+            now_us = min((feed.complete_until_us() for feed in self._feeds), default=wall_clock_us())
         found = []
         for cluster, events in self._events.items():
             found += events.settle(now_us, cluster.driver.definition)
@@ -102,6 +105,7 @@ class MergedLog:
 
         feed = FactFeed(cluster, deliver)
         feed.skip(await self._read(cluster))
+        self._feeds.append(feed)
         return feed
 
     async def _follow_cluster(self, cluster: Observer, feed: FactFeed, note: Callable[[Failure], None]) -> None:

@@ -292,11 +292,13 @@ class Observer:
         clients: bool = False,
         obstacles: Obstacles = to_quorum,
         needs_quorum: bool = False,
+        since_s: float | None = None,
     ) -> Snapshot:
         """Poll until `condition` is true, and return the snapshot that satisfied it.
 
         Meanwhile the status line shows "waiting for `description`" and the lab's problems. If `clients` is set, the
-        condition must also hold after the client check that `snapshot` performs.
+        condition must also hold after the client check that `snapshot` performs. Waits that share one deadline pass the
+        `time.monotonic()` at which the first began as `since_s`.
 
         Raises:
             NOT_FOUND: The lab was stopped.
@@ -305,7 +307,8 @@ class Observer:
             TIMEOUT: The time is up.
         """
         clock = asyncio.get_running_loop().time
-        began = had_quorum = unobstructed = clock()
+        had_quorum = unobstructed = clock()
+        began = had_quorum if since_s is None else since_s
         with waiting_for(description) as wait:
             while True:
                 asked = clock()
@@ -359,12 +362,23 @@ class Observer:
             raise Failure(Exit.NOT_FOUND, text, "start it again; `hvc status` then shows where it stands")
 
     async def until_healthy(
-        self, deadline_s: float, on_snapshot: Callable[[Snapshot], None] | None = None, obstacles: Obstacles = to_health
+        self,
+        deadline_s: float,
+        on_snapshot: Callable[[Snapshot], None] | None = None,
+        obstacles: Obstacles = to_health,
+        *,
+        since_s: float | None = None,
     ) -> Snapshot:
         """Wait until the lab is healthy, as `model.status.health` defines it. Raises Failure as `until` does."""
         goal = "a healthy lab"
         return await self.until(
-            lambda now: not now.unhealthy(), goal, deadline_s, on_snapshot, clients=True, obstacles=obstacles
+            lambda now: not now.unhealthy(),
+            goal,
+            deadline_s,
+            on_snapshot,
+            clients=True,
+            obstacles=obstacles,
+            since_s=since_s,
         )
 
     async def until_online_after(self, vm: str, fencing_token: int, deadline_s: float) -> Snapshot:

@@ -61,12 +61,12 @@ def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> S
 
 async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
     """Wait until the hosts and then the guest clusters are healthy. Raises Failure as `Observer.until` does."""
-    end = time.monotonic() + timeout_s
+    since_s = time.monotonic()
     snapshot = await observer.until_healthy(timeout_s)
     healthy = []
     for driver in guest_clusters(observer.driver):
         async with observing_guests(driver) as guests:
-            healthy.append(await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1))))
+            healthy.append(await guests.until_healthy(timeout_s, since_s=since_s))
     return replace(snapshot, guests=tuple(healthy))
 
 

@@ -118,39 +118,34 @@ async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float)
     _check(timeout_s)
     if not vms:
         return [(await until_lab_healthy(observer, timeout_s), [])]
-    end = time.monotonic() + timeout_s
+    since_s = time.monotonic()
     by_cluster: dict[str, tuple[Driver, list[str]]] = {}
     for vm in vms:
-        driver, name = await _find_group(observer, vm, end)
+        driver, name = await _find_group(observer, vm, timeout_s, since_s)
         by_cluster.setdefault(driver.definition.id, (driver, []))[1].append(name)
     served = []
     for driver, names in by_cluster.values():
-        timeout_s = min(timeout_s, _seconds_until(end))
         if driver is observer.driver:
-            served.append((await _until_groups_served(observer, names, timeout_s), names))
+            served.append((await _until_groups_served(observer, names, timeout_s, since_s), names))
         else:
             async with observing_guests(driver) as guests:
-                served.append((await _until_groups_served(guests, names, timeout_s), names))
+                served.append((await _until_groups_served(guests, names, timeout_s, since_s), names))
     return served
 
 
-def _seconds_until(end: float) -> float:
-    return max(0.0, round(end - time.monotonic(), 1))
-
-
-async def _find_group(observer: Observer, name: str, end: float) -> tuple[Driver, str]:
-    """Return a group's cluster and exact name. If only a cluster with quorum can tell, wait for that until `end`."""
+async def _find_group(observer: Observer, name: str, timeout_s: float, since_s: float) -> tuple[Driver, str]:
+    """Return a group's cluster and exact name. If only a cluster with quorum can tell, wait for that."""
     try:
         return await find_in_lab(observer.driver, "VM", name, _group_names)
     except Failure as error:
         if error.status is not Exit.UNREACHABLE:
             raise
     goal = f"quorum, to look up {name}"
-    await observer.until(lambda now: now.is_complete, goal, _seconds_until(end))
+    await observer.until(lambda now: now.is_complete, goal, timeout_s, since_s=since_s)
     if name.lower() not in map(str.lower, _group_names(observer.driver.definition)):
         for driver in guest_labs(observer.driver):
             async with observing_guests(driver) as guests:
-                await guests.until(lambda now: now.is_complete, goal, _seconds_until(end))
+                await guests.until(lambda now: now.is_complete, goal, timeout_s, since_s=since_s)
     return await find_in_lab(observer.driver, "VM", name, _group_names)
 
 
@@ -158,13 +153,14 @@ def _group_names(cluster: ClusterDefinition) -> list[str]:
     return [group.name for group in cluster.groups]
 
 
-async def _until_groups_served(observer: Observer, names: list[str], timeout_s: float) -> Snapshot:
+async def _until_groups_served(observer: Observer, names: list[str], timeout_s: float, since_s: float) -> Snapshot:
     return await observer.until(
         lambda now: all(_served_by(now, name) for name in names),
         f"{', '.join(names)} to be online and served",
         timeout_s,
         clients=True,
         obstacles=to_start(names),
+        since_s=since_s,
     )
 
 
@@ -199,14 +195,15 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
             await (driver.thaw if member.state is ProcessState.FROZEN else driver.start)(member.name)
     await faults.heal(driver)
     await _undo_operations(observer, await observer.until(lambda now: now.has_leader, "quorum", timeout_s))
-    end = time.monotonic() + timeout_s
+    since_s = time.monotonic()
     while True:
         snapshot = await observer.until(
             lambda now: _failed_witness(now) is not None or not now.unhealthy(),
             "a healthy lab",
-            max(0.0, end - time.monotonic()),
+            timeout_s,
             clients=True,
             obstacles=to_health,
+            since_s=since_s,
         )
         witness = _failed_witness(snapshot)
         if witness is None:
@@ -214,7 +211,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
                 async with Observer(guests) as guest_observer:
                     await reset(guest_observer, timeout_s)
             return _healthy(snapshot)
-        if time.monotonic() >= end:
+        if time.monotonic() - since_s >= timeout_s:
             raise Failure(Exit.TIMEOUT, f"timed out waiting for {witness} to come online", "see `hvc log`")
         with contextlib.suppress(Failure):  # its server may still be starting, and the next round checks the result
             await perform(observer, op.Online(witness), wait_s=min(1.0, timeout_s))

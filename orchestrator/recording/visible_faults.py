@@ -20,6 +20,7 @@ from model.values import replace
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
+from orchestrator.verdict.timeline import OWN_NETWORK
 
 from .conditions import impact_of_losing
 
@@ -83,6 +84,12 @@ def _disconnection(cluster: ClusterDefinition, member: LabMember, network: str) 
     # Disconnecting a node from each network in turn isolates it, so none of these counts as harmless.
     impact = FaultImpact.LASTING if is_lasting else FaultImpact.FAILOVER
     return VisibleFault("disconnect", text, impact, tuple(cuts_of(cluster, rule)), faults.HealLinks(member.name, links))
+
+
+def own_disconnection(service: str, network: str) -> VisibleFault:
+    """Return the fault for a network that the container of the run itself has lost."""
+    text = f"disconnect {service} from {network}"
+    return VisibleFault(OWN_NETWORK, text, FaultImpact.LASTING, change=(service, "disconnected", network))
 
 
 def _process_impact(cluster: ClusterDefinition, member: LabMember) -> FaultImpact:

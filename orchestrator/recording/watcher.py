@@ -26,6 +26,7 @@ from .visible_faults import (
     VisibleFault,
     link_fault,
     orderly_stop,
+    own_disconnection,
     power_cut,
     process_fault,
     process_faults,
@@ -149,6 +150,9 @@ class FaultWatcher:
 
     def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
         yield from process_faults(self._recorder.clusters[rec.HOSTS].snapshot.definition, members)
+        if isinstance(self._driver, Compose):
+            for network in sorted(self._driver.own_lost_networks):
+                yield own_disconnection(self._driver.own_service, network)
         for cluster in self._recorder.clusters:
             snapshot = cluster.snapshot
             for rule in unexpired(cluster.observer.driver.link_store.read().rules, wall_clock_us()):

@@ -18,7 +18,7 @@ from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, Chec
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
 from .records import ClientKind, FaultImpact
-from .timeline import NO_FAULT, RunTimeline
+from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
 ACCOUNTED: Final = "hosts: every outage has a cause"
@@ -30,6 +30,21 @@ RECOVERS: Final = "hosts: the lab recovers after each repair"
 def _too_busy(problem: CheckResult) -> CheckResult:
     text = f"{problem.text}, but this machine was too busy then"
     return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=IDLE_MACHINE)
+
+
+def unless_cut_off(timeline: RunTimeline, check: CheckResult) -> CheckResult:
+    """Return a check of this module, or an inconclusive one if the run's own clients had lost a network.
+
+    Their requests then say nothing about the lab. That can fake an outage, and hide a real one.
+    """
+    faults = list(timeline.faults.values())
+    if check.outcome is FAILED and check.period is not None:
+        faults = timeline.faults_during(check.period)
+    lost = [fault.began.text for fault in faults if fault.began.kind == OWN_NETWORK]
+    if not lost or check.outcome is NOT_CHECKED:
+        return check
+    text = f"the run's own clients were cut off ({listed(list(dict.fromkeys(lost)))})"
+    return replace(check, outcome=INCONCLUSIVE, text=text, remedy="leave that container connected, and run again")
 
 
 def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:

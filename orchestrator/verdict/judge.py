@@ -106,15 +106,16 @@ def _guest_checks(timeline: RunTimeline) -> Iterator[CheckResult]:
 def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
     criteria = timeline.began.criteria
     if criteria is not None:
-        yield availability.check_failovers(timeline, criteria)
-        yield availability.check_outages(timeline, criteria)
+        timed = [availability.check_failovers(timeline, criteria), availability.check_outages(timeline, criteria)]
         if criteria.max_downtime_s is not None:
-            yield availability.check_downtime(timeline, criteria.max_downtime_s)
+            timed.append(availability.check_downtime(timeline, criteria.max_downtime_s))
+        yield from (availability.unless_cut_off(timeline, check) for check in timed)
     if timeline.steps is not None:
         yield conduct.check_steps(timeline.steps)
     if timeline.recoveries:
         yield availability.check_recovery(timeline)
-    yield availability.check_served(timeline)
+    served = availability.check_served(timeline)
+    yield availability.unless_cut_off(timeline, served) if served.outcome is FAILED else served
     yield conduct.check_faults(timeline)
     if timeline.planned_faults:
         yield conduct.check_coverage(timeline)

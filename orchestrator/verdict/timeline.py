@@ -20,6 +20,8 @@ from .gaps import NOTICE_S, ClientStats, Gap
 NO_FAULT: Final = "no known fault"
 GUEST_NODE: Final = "guest-node"
 """The kind of fault that a watch records when a node of a guest cluster stops responding."""
+OWN_NETWORK: Final = "own-network"
+"""The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
 
 
 @dataclass(slots=True)

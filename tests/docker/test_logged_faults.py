@@ -85,7 +85,7 @@ async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
     """Wait for a line that starts with `first` and a later one that starts with `last`, and return that part."""
     lines: list[LogLine] = []
     for _ in range(2 * WAIT_S):
-        # A busy engine reports a kill seconds late. Its line then has the true time, but follows its effect.
+        # A busy engine reports a change seconds late. The log waits only for the death of a host.
         lines = sorted((await _log())[skipped:], key=lambda line: (line.time, not line.text.startswith(first)))
         start = next((index for index, line in enumerate(lines) if line.text.startswith(first)), len(lines))
         for end in range(start, len(lines)):
@@ -135,6 +135,10 @@ async def test_log_and_console_name_the_cause_and_its_effect(fault: ContainerFau
         lines = await _lines_between(cause, fault.effect.format(**hosts), skipped)
         assert len(lines) <= MAX_LINES, lines
         await _assert_console_lists(lines)
+        if fault.effect == FAILS_OVER and not fault.network:
+            printed = [line.text for line in (await _log())[skipped:]]
+            assert printed.index(cause) < printed.index(lines[-1].text)
+            assert SURVIVES not in printed[printed.index(cause) :]
     finally:
         await docker(*(("network", "connect", network) if fault.network else ("start",)), container)
     if fault.effect != SURVIVES:
@@ -173,6 +177,22 @@ async def test_commands_work_in_a_console_that_has_left_one_network() -> None:
         assert json.loads(await _hvc("status", "--json"))["healthy"]
     finally:
         await docker("network", "connect", f"{PROJECT}_clients", _container("console"))
+
+
+async def test_watch_is_inconclusive_if_its_own_container_is_disconnected() -> None:
+    await _owner_once_healthy()
+    console, network = _container("console"), f"{PROJECT}_clients"
+    workload = "touch /tmp/began; timeout 120 sh -c 'until test -e /tmp/end; do sleep 0.2; done'"
+    arguments = ("exec", "console", "hvc", "chaos", "--watch", f"--workload={workload}")
+    watch = asyncio.create_task(asyncio.to_thread(engine.compose, PROJECT, *arguments, status=Exit.INCONCLUSIVE))
+    await docker("exec", console, "sh", "-c", "until test -e /tmp/began; do sleep 0.2; done")
+    await docker("network", "disconnect", network, console)
+    try:
+        await asyncio.sleep(8)  # longer than a gap of unknown cause may be
+    finally:
+        await docker("network", "connect", network, console)
+        await docker("exec", console, "touch", "/tmp/end")
+    assert "own clients were cut off (disconnect console from clients)" in " ".join((await watch).split())
 
 
 async def test_new_log_follows_a_vm_that_a_dead_leader_has_placed() -> None:

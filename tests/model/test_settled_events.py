@@ -163,3 +163,17 @@ def test_fault_that_is_reported_after_its_symptom_was_printed_is_not_dated_after
 def test_reconnected_switch_says_that_its_published_ports_are_not_checked() -> None:
     (found,) = lines(connection_changed(us(10), "switch", "heartbeat-a", 0, connected=True))
     assert "published ports" in found
+
+
+@pytest.mark.parametrize("death_s", [10, 10.2])
+def test_death_that_is_reported_after_the_recovery_has_not_spared_the_vm(death_s: float) -> None:
+    events = SettledEvents(CLUSTER)
+    events.add([*starts(1, 1), check(9), fact(10, 2, "NODE_DOWN", peer=1), *starts(10.2, 2), check(11)])
+    assert events.settle(None, CLUSTER)[-1].text == "D1 is served again"
+    events.add([process_changed(us(death_s), "A", "dead", 1), *map(check, range(12, 20))])
+    assert [event.text for event in events.settle(None, CLUSTER)] == ["A is dead"]
+
+
+def test_disconnection_of_the_observer_says_that_its_clients_are_affected() -> None:
+    (line,) = lines(connection_changed(us(10), "orchestrator", "clients", 0, connected=False))
+    assert line.startswith("10 The orchestrator was disconnected from the network clients: its clients may see")

@@ -203,7 +203,8 @@ class LiveLab:
 
     def event_list(self) -> EventList:
         """Return the cluster's events, without those of the last two seconds. `hvc log --follow` prints the same."""
-        self._events.settle(_now_us(), self.driver.definition)
+        complete_us = min([self._feed.complete_until_us(), *(fact.wall_us for fact in self._waiting)])
+        self._events.settle(complete_us, self.driver.definition)
         return self._events.listed
 
     async def _publish_events(self) -> None:

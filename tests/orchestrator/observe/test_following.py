@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
@@ -15,6 +16,7 @@ from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Address, Addresses, Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe import feed, observer
+from runtime.process.link_store import wall_clock_us
 
 NODE = NodeId(1)
 STREAMS = {
@@ -57,3 +59,28 @@ async def test_each_fact_is_followed_once_until_the_lab_stops(monkeypatch: pytes
     await feed.FactFeed(Reconnecting(), facts.append).follow()
     assert [fact.wall_us for fact in facts[:-1]] == [100, 110, 105, 200, 210]
     assert facts[-1].line == "HyperV-1 is dead"
+
+
+async def test_feed_is_incomplete_until_a_late_engine_lists_the_death(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(feed, "RETRY_S", 0.0)
+    lab, facts = Reconnecting(), list[RecordedFact]()
+    engine_has_noticed, is_asked_too_early = asyncio.Event(), asyncio.Event()
+
+    async def members() -> list[LabMember]:
+        if len(facts) == 5 and not engine_has_noticed.is_set():
+            is_asked_too_early.set()
+        state = ProcessState.DEAD if engine_has_noticed.is_set() else ProcessState.RUNNING
+        return [LabMember("HyperV-1", ProcessRole.NODE, state, NODE)]
+
+    monkeypatch.setattr(lab.driver, "members", members)
+    followed = feed.FactFeed(lab, facts.append)
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        group.create_task(followed.follow())
+        await is_asked_too_early.wait()
+        held_us = followed.complete_until_us()
+        await asyncio.sleep(0.01)
+        assert followed.complete_until_us() == held_us
+        engine_has_noticed.set()
+    after_us = wall_clock_us()
+    assert facts[-1].line == "HyperV-1 is dead"
+    assert followed.complete_until_us() >= after_us

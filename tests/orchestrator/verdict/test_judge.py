@@ -17,7 +17,7 @@ from orchestrator.verdict.check import PASSED
 from orchestrator.verdict.conduct import REPLAYED, TESTED
 from orchestrator.verdict.history import HistoryFile, read_history
 from orchestrator.verdict.judge import judge
-from orchestrator.verdict.timeline import GUEST_NODE, RunTimeline
+from orchestrator.verdict.timeline import GUEST_NODE, OWN_NETWORK, RunTimeline
 from orchestrator.verdict.writers import ONE_WRITER
 from orchestrator.verdict.writes import NO_LOSS, compare_writes
 from tests.orchestrator.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
@@ -333,3 +333,16 @@ def test_single_reply_does_not_halve_an_outage(faults_s: tuple[float, ...], leng
     for number, at_s in enumerate(faults_s):
         timeline.feed(rec.FaultBegan(number, "freeze", "freeze A", at_s=at_s))
     assert [gap.seconds for _, gap in timeline.gaps()] == lengths_s
+
+
+@pytest.mark.parametrize(("later_down_s", "outcome"), [(0, "inconclusive"), (30, "failed")])
+def test_outage_of_the_own_clients_is_inconclusive_but_excuses_no_later_one(later_down_s: float, outcome: str) -> None:
+    run = ImaginedRun(replace(WATCH, max_downtime_s=5))
+    run.serve()
+    run.add(rec.FaultBegan(0, OWN_NETWORK, "disconnect console from clients", rec.FaultImpact.LASTING))
+    run.down(10)
+    run.repair()
+    run.serve(10)
+    run.down(later_down_s)
+    run.serve()
+    assert run.problems() == {ACCOUNTED: outcome, DOWNTIME: outcome}
