@@ -149,13 +149,13 @@ async def judged_run(
     """
     async with recorder, contextlib.AsyncExitStack() as stack:
         run = JudgedRun(recorder, healthy_s, variables or {})
+        if watch_faults:  # at once, because the clients are already measuring
+            await stack.enter_async_context(run.watcher)
         if wait_for_service:
             await recorder.until_served(healthy_s)
         recorder.say(f"clients are running: {listed(list(recorder.probe.stats) or ['none'])}")
         if run.criteria.client:
             await run.start_application(stack)
-        if watch_faults:
-            await stack.enter_async_context(run.watcher)
         if run.criteria.workload:
             run.workload = await stack.enter_async_context(run.command("workload", run.criteria.workload))
         yield run

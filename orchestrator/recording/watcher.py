@@ -53,7 +53,7 @@ class FaultWatcher:
         self._task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> FaultWatcher:
-        await self.poll()
+        await self.poll(is_first=True)
         if self._active:
             self._recorder.note(f"the run began with these faults: {'; '.join(self._active)}")
         self._task = asyncio.create_task(self._run(), name="watch for faults")
@@ -97,8 +97,8 @@ class FaultWatcher:
             except Failure as error:
                 self._recorder.error(f"cannot watch for faults: {error.text}")
 
-    async def poll(self) -> None:
-        """Record the faults that have begun or ended. Raises Failure."""
+    async def poll(self, *, is_first: bool = False) -> None:
+        """Record the faults that have begun or ended. The first poll dates them at the run's start. Raises Failure."""
         async with self._polling:
             members = await self._driver.members()
             seen_us = wall_clock_us()
@@ -110,7 +110,10 @@ class FaultWatcher:
                 if text not in visible and not any(fault.is_ended_by(other) for other in new):
                     self._end(text)
             for fault in new:
-                await self._begin_observed(fault, await self._onset_us(fault, seen_us))
+                if is_first:
+                    self._begin(fault, age_s=time.monotonic() - self._recorder.timeline.begin_s)
+                else:
+                    await self._begin_observed(fault, await self._onset_us(fault, seen_us))
             self._notice_recovery()
 
     async def _begin_observed(self, fault: VisibleFault, onset_us: int) -> None:

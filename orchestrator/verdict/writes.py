@@ -202,9 +202,11 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     remedy = "make sure that it is online and that its disk has room"
     if stats.first_s is None or stats.last_write_s is None:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write", remedy)
-    first_fault_s = min((fault.began.at_s for fault in timeline.faults.values()), default=0.0)
+    has_early_fault = any(
+        timeline.started_s[vm] < fault.began.at_s < stats.first_s for fault in timeline.faults.values()
+    )
     was_awaited = timeline.began.criteria is not None  # a scenario with fixed times does not wait for its clients
-    if was_awaited and timeline.started_s[vm] < first_fault_s < stats.first_s:
+    if was_awaited and has_early_fault:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write before the faults", remedy)
     if stats.last_write_s < timeline.last_change_s:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write after the faults", remedy)

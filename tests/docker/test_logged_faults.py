@@ -195,6 +195,26 @@ async def test_watch_is_inconclusive_if_its_own_container_is_disconnected() -> N
     assert "own clients were cut off (disconnect console from clients)" in " ".join((await watch).split())
 
 
+async def test_console_uses_the_engine_again_after_the_proxy_was_down() -> None:
+    async def until_shown(host: str, process: str) -> None:
+        for _ in range(2 * WAIT_S):
+            url = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/cluster"
+            with contextlib.suppress(OSError), await asyncio.to_thread(urllib.request.urlopen, url) as reply:
+                if {node["name"]: node["process"] for node in json.load(reply)["nodes"]}[host] == process:
+                    return
+            await asyncio.sleep(0.5)
+        pytest.fail(f"the console does not call {host} {process}")
+
+    owner = await _owner_once_healthy()
+    await docker("kill", _container("engine-proxy"), _container(owner))
+    try:
+        await until_shown(owner, "unreachable")
+        await docker("start", _container("engine-proxy"))
+        await until_shown(owner, "dead")
+    finally:
+        await docker("start", _container("engine-proxy"), _container(owner))
+
+
 async def test_new_log_follows_a_vm_that_a_dead_leader_has_placed() -> None:
     owner = await _owner_once_healthy()
     leader = json.loads(await _hvc("status", "--json"))["leader"]

@@ -30,6 +30,8 @@ from model.status.health import LabState
 from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver
+from orchestrator.driver.engine import PROXY_SOCKET, accepts_connections
+from orchestrator.driver.in_container import InContainer
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views, records
 from orchestrator.observe.feed import RETRY_S, FactFeed
@@ -50,6 +52,7 @@ SNAPSHOT_INTERVAL_S: Final = 10.0
 """The interval between snapshots while no facts arrive."""
 SNAPSHOT_BACKOFF: Final = 4.0
 """The pause after a snapshot, as a multiple of the time the snapshot took. It avoids overloading a large lab."""
+LOST_CONTACT: Final = "the lab has stopped, or the server has lost contact with it or with its container engine"
 QUIET_S: Final = 0.25
 MAX_QUIET_WAITS: Final = 8
 """How many times the monitor waits for QUIET_S without new facts before it takes a snapshot anyway."""
@@ -99,6 +102,8 @@ class LiveLab:
         self._events = SettledEvents(self._definition, guest=guest)
         self._waiting: list[RecordedFact] = []
         self._arrived = asyncio.Event()
+        self._unread_at_start: tuple[NodeId, ...] = ()
+        self._is_unread_node_back = asyncio.Event()
         self._applied: dict[int, int] = {}  # by node, the sequence number of its newest fact in `fact_log`
         self._published = asyncio.Condition()
         self._stale = asyncio.Event()
@@ -141,6 +146,11 @@ class LiveLab:
         stopped = {member.name: member.known_state for member in members if member.state is not ProcessState.RUNNING}
         return replace(self._lab_state, stopped={**stopped, **self._lab_state.stopped})
 
+    @property
+    def complete_since_us(self) -> int:
+        """The time before which `fact_log` lacks the facts of some node, or 0."""
+        return self._events.incomplete_until_us if self.fact_log.unread else 0
+
     @contextlib.contextmanager
     def listening(self, listener: Callable[[], None]) -> Iterator[None]:
         """Call `listener` after every change while the context is active."""
@@ -155,6 +165,8 @@ class LiveLab:
         try:
             known = await records.read(self.observer)
             self._events.incomplete_until_us = known.incomplete_until_us
+            self._unread_at_start = known.unread
+            self.fact_log.unread = tuple(map(self._definition.node_name, known.unread))
             self._apply(list(known.facts))
         finally:
             self.loaded.set()
@@ -166,6 +178,7 @@ class LiveLab:
                 self._publish(),
                 self._publish_events(),
                 self._refresh(),
+                self._read_unread_logs(),
                 self._feed.check_clients(self._events.add),
             )
             tasks = [group.create_task(job) for job in jobs]
@@ -215,7 +228,27 @@ class LiveLab:
                 published = total
                 self._notify()
 
+    async def _read_unread_logs(self) -> None:
+        """Complete `fact_log` when a node responds whose log could not be read at the start. Raises Failure."""
+        until_us = self._events.incomplete_until_us
+        while self.fact_log.unread:
+            await self._is_unread_node_back.wait()
+            self._is_unread_node_back.clear()
+            found = await records.read(self.observer)
+            unread = set(map(self._definition.node_name, found.unread)).intersection(self.fact_log.unread)
+            earlier = [fact for fact in found.facts if fact.node in self._unread_at_start and fact.wall_us < until_us]
+            self.fact_log = self.fact_log.with_earlier(earlier)
+            self.fact_log.unread = tuple(sorted(unread))
+            self._notify()
+
     def _enqueue(self, fact: RecordedFact) -> None:
+        if fact.node in self._unread_at_start:
+            if self._definition.node_name(fact.node) in self.fact_log.unread:
+                self._is_unread_node_back.set()
+            if fact.wall_us < self._events.incomplete_until_us:  # the scene and `fact_log` would take it for news
+                self._events.add([fact])
+                self._applied[fact.node] = fact.sequence
+                return
         self._waiting.append(fact)
         self._arrived.set()
 
@@ -427,6 +460,14 @@ class LabMonitor:
                 self.has_tried.set()
             await asyncio.sleep(1.0)
 
+    async def _end_when_engine_returns(self) -> None:
+        """Raise Failure once the engine proxy can be used, so that the monitor starts again. A run may end first."""
+        while True:
+            await asyncio.sleep(1.0)
+            has_engine = accepts_connections(PROXY_SOCKET) and not isinstance(self._choose(), InContainer)
+            if has_engine and not self.runs.is_active:
+                raise Failure(Exit.NOT_FOUND, "the console is reconnecting to the lab", "try again in a moment")
+
     async def _follow(self) -> None:
         """Monitor the current lab until it stops. Raises Failure, possibly in an exception group."""
         async with Observer(self._choose()) as observer:
@@ -435,12 +476,14 @@ class LabMonitor:
             self.has_tried.set()
             try:
                 async with asyncio.TaskGroup() as group:
-                    guests = [group.create_task(lab.follow_guest(driver)) for driver in guest_labs(lab.driver)]
+                    tasks = [group.create_task(lab.follow_guest(driver)) for driver in guest_labs(lab.driver)]
+                    if isinstance(lab.driver, InContainer):
+                        tasks.append(group.create_task(self._end_when_engine_returns()))
                     await lab.follow()
-                    for task in guests:
+                    for task in tasks:
                         task.cancel()
             finally:
                 lab.abort_shutdowns()
                 self._set_lab(None)
-                await self.runs.cancel_active("the lab has stopped, or the server has lost contact with it")
+                await self.runs.cancel_active(LOST_CONTACT)
         self.problem = Failure(Exit.NOT_FOUND, "the lab has stopped", "start it again with `hvc up`")

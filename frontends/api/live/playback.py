@@ -7,6 +7,7 @@ nothing, so it appears as Down only when another node reports it as down.
 from __future__ import annotations
 
 import copy
+import heapq
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -378,7 +379,8 @@ class FactHistory:
     """A cluster's facts in chronological order. The scene can be reconstructed as it was after any of them.
 
     If `limit` is set, the oldest facts are dropped in batches of KEYFRAME, as long as at least `limit` facts remain.
-    Positions count from the oldest fact that is kept; `dropped` is the number of facts that have been dropped.
+    Positions count from the oldest fact that is kept; `dropped` is the number of facts that have been dropped, less
+    those that `with_earlier` has inserted.
     """
 
     def __init__(
@@ -388,6 +390,8 @@ class FactHistory:
         self.dropped = 0
         self.origin_us = 0
         """The time of the first fact, even if that fact has been dropped."""
+        self.unread: tuple[str, ...] = ()
+        """The nodes whose earlier facts are missing, because their logs could not be read."""
         self.definition = definition
         self.facts: list[RecordedFact] = []
         self.outages = Outages(definition)
@@ -401,13 +405,24 @@ class FactHistory:
         """Return a log of the same facts for a cluster with other hosts, VMs or volumes. `total` stays the same."""
         log = FactHistory(definition, limit=self._limit)
         log.dropped, log.origin_us = self.dropped, self.origin_us
+        log.unread = self.unread
         log.extend(self.facts)
+        return log
+
+    def with_earlier(self, facts: Sequence[RecordedFact]) -> FactHistory:
+        """Return a log that also has facts which were found late. `total` stays the same, so `since` repeats none."""
+        oldest_us = self.facts[0].wall_us if self.dropped > 0 else 0
+        new = [fact for fact in facts if _identity(fact) not in self._positions and fact.wall_us >= oldest_us]
+        log = FactHistory(self.definition, limit=self._limit)
+        log.dropped = self.dropped - len(new)
+        log.origin_us = self.origin_us if self.dropped > 0 else 0
+        log.extend(list(heapq.merge(self.facts, new, key=lambda fact: fact.wall_us)))
         return log
 
     def extend(self, facts: Sequence[RecordedFact]) -> None:
         """Append facts that are newer than all existing ones."""
         for fact in facts:
-            if not self.total:
+            if not self.facts and not self.origin_us:
                 self.origin_us = fact.wall_us
             self.facts.append(fact)
             self._positions[_identity(fact)] = self.total

@@ -111,9 +111,13 @@ class RunRegistry:
     def __init__(self) -> None:
         self._runs: list[BackgroundRun] = []
 
+    @property
+    def is_active(self) -> bool:
+        return bool(self._runs) and self._runs[-1].state != "ended"
+
     def start(self, driver: Driver, options: ChaosOptions) -> BackgroundRun:
         """Start a run. Raises Failure REFUSED if another one is active."""
-        if self._runs and self._runs[-1].state != "ended":
+        if self.is_active:
             active = self._runs[-1].id
             remedy = f"wait for it, or end it with `cancel_run('{active}')` or POST /api/v1/runs/{active}/cancel"
             raise Failure(Exit.REFUSED, f"run {active} is still active", remedy)

@@ -189,7 +189,7 @@ def latest_failover(lab: LiveLab) -> tuple[str, float]:
     for level in (lab, *lab.guests.values()):
         outages = level.fact_log.outages
         name, at_us = outages.latest_failover or ("", 0)
-        if name and (outage := outages.rows[name].outage_at(at_us)) is not None:
+        if name and at_us >= level.complete_since_us and (outage := outages.rows[name].outage_at(at_us)) is not None:
             ended.append((outage.start_us + outage.length_us, shown_name(lab, level, name), outage.length_us))
     _, name, took_us = max(ended)
     return name, took_us / 1e6

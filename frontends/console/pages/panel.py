@@ -235,7 +235,7 @@ class Panel:
         lab, name = locate(self._lab, "group", self._name)
         account = causes.explain([fact for fact in lab.fact_log.facts if fact.node], lab.definition, name)
         if account is None:
-            if lab.fact_log.dropped:
+            if lab.fact_log.dropped > 0:
                 return "<p>It was placed before the oldest fact that the console keeps.</p>"
             return "<p>No placement has been recorded yet.</p>"
         steps = "".join(

@@ -21,6 +21,7 @@ from frontends.console.pages.state_chart import StateChart
 from frontends.console.pages.widgets import Topology, button, card, fact_html, is_notable, replayed_health_pill
 from frontends.console.state.clock import ZONE, time_of_day
 from frontends.console.state.history import TimelineIncident, history_of
+from frontends.console.state.notices import unread_warning
 from frontends.console.state.recordings import PUBLISHED, IncidentRecording, Recording
 from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.viewable import Viewable, ViewSource
@@ -72,7 +73,7 @@ class Timeline:
         self._has_ongoing_outage = False
         self._topology: Topology | None = None
         with ui.element("div").classes("timeline"):
-            with card("Incidents", _SOURCE).classes("incidents"):
+            with card("Incidents", f"{unread_warning(lab.fact_log)} {_SOURCE}".strip()).classes("incidents"):
                 self._list = _html_with_buttons(self._choose)
             with ui.element("div").classes("timeline-body"):
                 self._make_chart()

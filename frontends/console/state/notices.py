@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from frontends.api.live.monitor import LiveLab
+from frontends.api.live.playback import FactHistory
 from frontends.console.state.commands import Command, command, new_cluster, restarts
 from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, compose_services, link_titles, node_state, title
 from model.cluster.creation import ALL_WIPED, CONTACT_REMEDY, HOSTS_DISAGREE
@@ -70,6 +71,8 @@ def notices(lab: LiveLab) -> list[Notice]:
             headline = f"Guest cluster {guest.definition.name} is not healthy:"
             text = guest.retarget(health.summarize(problems, MAX_NAMES))
             found.append(Notice("wait", headline, f"{text}."))
+    if lab.fact_log.unread:
+        found.append(Notice("plain", "The history is incomplete.", unread_warning(lab.fact_log)))
     if note := registration_note(state.cluster.definition):
         found.append(Notice("wait", "Not every VM on the storage is in the cluster:", f"{note}."))
     if offline := redundancy.offline_note(state.cluster):
@@ -77,6 +80,13 @@ def notices(lab: LiveLab) -> list[Notice]:
     if unprotected := [text for text in redundancy.warnings(state.cluster) if text != offline]:
         found.append(Notice("plain", "Not every VM can fail over:", f"{health.summarize(unprotected, MAX_NAMES)}."))
     return found
+
+
+def unread_warning(fact_log: FactHistory) -> str:
+    """Return what to know about a history that lacks the log of a node, or ""."""
+    if not fact_log.unread:
+        return ""
+    return f"The log of {name_list(fact_log.unread)} cannot be read, so earlier outages may be shown too long."
 
 
 def _explained_subjects(lab: LiveLab, state: health.LabState) -> set[str]:
@@ -144,7 +154,9 @@ def _quorum(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
     if state.cluster.replies:
         text = f"It runs no VM until {cluster['needed']} of its {count(cluster['votes'], 'vote')} are together."
     commands = tuple(restarts(lab))
-    headline = "The cluster has no quorum."
+    has_stopped = all(node["process"] in ("dead", "frozen") for node in lab.scene["nodes"].values())
+    is_known = state.cluster.replies or has_stopped
+    headline = "The cluster has no quorum." if is_known else "The console cannot tell whether the cluster has quorum."
     if len(commands) > 1:
         yield Notice("bad", headline, text, remedy="Start everything", commands=commands)
     else:  # a single stopped process has its own notice with a button

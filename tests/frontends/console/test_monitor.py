@@ -18,6 +18,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
+from orchestrator.observe import records
 from orchestrator.observe.observer import Observer
 from tests.frontends.console.conftest import Console
 
@@ -72,3 +73,32 @@ async def test_vm_that_comes_online_is_probed_unless_the_fact_is_late(
         lab._apply([RecordedFact(NodeId(1), 1, at_us, at_us, "VM_ONLINE", "", "", about=about)])
         await asyncio.gather(*lab._probes)
     assert [fact.kind for fact in lab._waiting] == recorded
+
+
+async def test_log_that_was_unread_at_the_start_is_inserted_in_time_order(
+    console: Console, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    console.healthy()
+    read = records.read
+
+    async def without_first_node(observer: Observer) -> records.Records:
+        monkeypatch.setattr(records, "read", read)
+        others = tuple(fact for fact in (await read(observer)).facts if fact.node != 1)
+        return records.Records(others, (NodeId(1),), time.time_ns() // 1000)
+
+    monkeypatch.setattr(records, "read", without_first_node)
+    driver = Local(LabDir(console.hvc.folder / "state" / "hvcluster" / "SHOWN"))
+    async with Observer(driver) as observer, asyncio.timeout(60), asyncio.TaskGroup() as group:
+        expected = [(fact.node, fact.sequence) for fact in (await read(observer)).facts]
+        lab = LiveLab(observer)
+        following = group.create_task(lab.follow())
+        await lab.loaded.wait()
+        incomplete, changed = lab.fact_log, asyncio.Event()
+        assert incomplete.unread == (driver.definition.node_name(NodeId(1)),)
+        with lab.listening(changed.set):
+            while lab.fact_log.unread:
+                await changed.wait()
+                changed.clear()
+        following.cancel()
+    assert [(fact.node, fact.sequence) for fact in lab.fact_log.facts][: len(expected)] == expected
+    assert lab.fact_log.since(incomplete.total) == []

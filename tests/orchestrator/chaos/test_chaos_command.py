@@ -13,8 +13,14 @@ import pytest
 
 from model.errors import Exit
 from model.lab.scenario_file import parse
+from model.scenario.criteria import Criteria
 from model.scenario.faults import CutBuses, DegradeLinks
 from orchestrator.clients.write_budget import SHARED_DISK
+from orchestrator.driver.local import Local
+from orchestrator.driver.state import LabDir
+from orchestrator.observe.observer import Observer
+from orchestrator.recording.judged_run import judged_run
+from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.verdict.availability import DOWNTIME, SERVED
 from orchestrator.verdict.history import read_history
 from orchestrator.verdict.records import CommandsExecuted
@@ -24,6 +30,7 @@ from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
+from tests.support.timing import TIMEOUT_S
 
 pytestmark = [pytest.mark.system, pytest.mark.independent]
 
@@ -136,6 +143,22 @@ def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab
     assert [fault["text"] for fault in result["faults"]] == ["stop HyperV-1", "kill HyperV-1"]
     steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
     assert [step.action.kind.NAME for step in steps if step.action] == ["stop", "start", "kill", "start"]
+
+
+async def test_watch_records_a_fault_while_it_waits_for_the_first_replies(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def freeze_a_host(limit_s: float) -> list[str]:
+        await observer.driver.freeze("HyperV-3")
+        await recorder.probe.until(lambda: bool(recorder.timeline.faults), limit_s)
+        await observer.driver.thaw("HyperV-3")
+        return []
+
+    async with Observer(Local(LabDir(lab.folder))) as observer:
+        recorder = RunRecorder([observer], RecorderOptions("watched", Criteria(watch=True)))
+        monkeypatch.setattr(recorder, "until_served", freeze_a_host)
+        async with judged_run(recorder, TIMEOUT_S, watch_faults=True):
+            assert [fault.began.text for fault in recorder.timeline.faults.values()] == ["freeze HyperV-3"]
 
 
 def test_array_that_drops_acknowledged_writes_fails_the_run(lab: Lab) -> None:
