@@ -8,10 +8,11 @@ import time
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Addresses
-from orchestrator.observe.observer import Observer
+from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.verdict import records as rec
 from orchestrator.verdict.history import HistoryFile
+from runtime.process.link_store import wall_clock_us
 
 from .conditions import GroupConditions, lost_hosts, why_blocked
 from .group_clients import GroupClients
@@ -28,6 +29,8 @@ class ClusterEvidence:
         self.clients = clients
         self.snapshot = start
         self.conditions: dict[str, rec.GroupCondition] = {}
+        self.silent_since_us: dict[NodeId, int] = {}
+        """The nodes that did not reply to the latest poll, and the wall time at which they stopped replying."""
         self._history = history
         self._recorded: tuple[bool, dict[str, str], str] | None = None
         self._last_facts: dict[NodeId, int] = {}
@@ -43,11 +46,22 @@ class ClusterEvidence:
     async def poll(self, hosts_allowed_s: float) -> None:
         """Record what has changed. A guest cluster may also have to wait `hosts_allowed_s`. Raises Failure."""
         async with self._polling:
+            began_us = wall_clock_us()
             self.snapshot = await self.observer.poll()
+            self._note_silent_nodes(began_us)
             addresses = await self.observer.driver.addresses()
             await self.clients.follow(self.snapshot, addresses)
             self._record_condition(addresses, hosts_allowed_s)
             self._record_floating_addresses(addresses)
+
+    def _note_silent_nodes(self, began_us: int) -> None:
+        """A poll first finds the running nodes, which takes seconds if one hangs, and then queries those."""
+        queried_us = max(began_us, wall_clock_us() - int(STATUS_TIMEOUT_S * US_PER_S))
+        earlier, self.silent_since_us = self.silent_since_us, {}
+        for member in self.snapshot.members:
+            if member.node and member.node not in self.snapshot.replies:
+                asked_us = queried_us if member.name in self.snapshot.silent else began_us
+                self.silent_since_us[member.node] = earlier.get(member.node, asked_us)
 
     def _record_floating_addresses(self, addresses: Addresses) -> None:
         for floating, holder in addresses.floating.items():

@@ -51,6 +51,8 @@ class VisibleFault:
     client: str = ""
     change: tuple[str, str, str] | None = None
     """The process, its new state and the network, if a container engine can tell when the fault began."""
+    since_us: int | None = None
+    """The wall time at which the fault began, if that is known to be earlier than its discovery."""
 
     def is_ended_by(self, other: VisibleFault) -> bool:
         """Return True if this fault froze the process that `other` has killed."""

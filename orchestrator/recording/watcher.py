@@ -18,6 +18,7 @@ from orchestrator.verdict import records as rec
 from orchestrator.verdict.timeline import GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
+from .cluster_evidence import ClusterEvidence
 from .conditions import onset_s
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
@@ -137,10 +138,12 @@ class FaultWatcher:
         return self._recorder.timeline.orderly_stop_us(node, self._ended_us.get(death.text, self._began_us))
 
     async def _onset_us(self, fault: VisibleFault, seen_us: int) -> int:
-        """Return when a container's fault began. A busy engine lists a killed container only seconds later."""
+        """Return when a fault began. A busy engine lists a killed container only seconds later."""
+        after_us = self._ended_us.get(fault.text, self._began_us)
+        if fault.since_us is not None:
+            return min(max(fault.since_us, after_us), seen_us)
         if fault.change is None or not isinstance(self._driver, Compose):
             return seen_us
-        after_us = self._ended_us.get(fault.text, self._began_us)
         return min(await self._driver.changed_at(*fault.change, after_us=after_us) or seen_us, seen_us)
 
     def _end_replaced(self, new: VisibleFault, age_s: float) -> None:
@@ -161,9 +164,7 @@ class FaultWatcher:
             for rule in unexpired(cluster.observer.driver.link_store.read().rules, wall_clock_us()):
                 yield link_fault(snapshot.definition, rule)
             if cluster.number != rec.HOSTS:
-                nodes = (member for member in snapshot.members if member.node)
-                for fault in process_faults(snapshot.definition, nodes):
-                    yield VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact)
+                yield from _guest_node_faults(cluster)
             for followed in cluster.clients.groups.values():
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
@@ -225,3 +226,11 @@ class FaultWatcher:
             return
         if not any(cluster.snapshot.unhealthy() for cluster in self._recorder.clusters):
             self._recorder.history.add(rec.RecoveryEnded(timeline.last_change_s, awaited=False))
+
+
+def _guest_node_faults(cluster: ClusterEvidence) -> Iterator[VisibleFault]:
+    """Yield the guest nodes that have stopped. One that hangs counts as running until its VM is reset."""
+    for member in cluster.snapshot.members:
+        for fault in process_faults(cluster.snapshot.definition, [member] if member.node else []):
+            since_us = cluster.silent_since_us.get(member.node)
+            yield VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact, since_us=since_us)

@@ -32,6 +32,16 @@ def _too_busy(problem: CheckResult) -> CheckResult:
     return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=IDLE_MACHINE)
 
 
+def _unobserved(timeline: RunTimeline, problem: CheckResult, gap: Gap) -> CheckResult:
+    """Return the result for a gap that is too long only with the time in which the clients did not run."""
+    text = (
+        f"{problem.client} may have been down for {format_seconds(gap.seconds)} from "
+        f"{timeline.time_of_day(gap.begin_s)} UTC, but its client stalled for "
+        f"{format_seconds(gap.covered_s(timeline.stalls))} of that"
+    )
+    return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=f"do not pause the run; {IDLE_MACHINE}")
+
+
 def unless_cut_off(timeline: RunTimeline, check: CheckResult) -> CheckResult:
     """Return a check of this module, or an inconclusive one if the run's own clients had lost a network.
 
@@ -74,7 +84,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         first = unfinished[0]
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
         return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
-    text = "no VM lost its host while the cluster had quorum"
+    text = "no VM was seen to lose its host while the cluster had quorum"
     remedy = "kill a host that has VMs, in a cluster that keeps quorum without it"
     if criteria.client:
         remedy = "add --kind kill, or run without --client"
@@ -155,7 +165,11 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             may_have_starved = is_like_a_failover and onset.covered_s(timeline.stalls) > 0
             may_have_starved |= is_like_a_failover and client in members and onset.covered_s(timeline.busy) > 0
             has_stalled = unexplained_s - gap.covered_s(timeline.stalls) <= limit_s
-            problems.append(_too_busy(problem) if may_have_starved or has_stalled else problem)
+            if has_stalled:
+                problem = _unobserved(timeline, problem, gap)
+            elif may_have_starved:
+                problem = _too_busy(problem)
+            problems.append(problem)
     if problems:
         return worst_of(problems)
     if not timeline.clients:
@@ -203,7 +217,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
         if gap.seconds - gap.covered_s(timeline.stalls) > limit_s:
             return replace(result, outcome=FAILED)
-        results.append(_too_busy(result) if gap.seconds > limit_s else result)
+        results.append(_unobserved(timeline, result, gap) if gap.seconds > limit_s else result)
     if still_down := [stats.vm for stats in timeline.expected_clients() if stats.error]:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")

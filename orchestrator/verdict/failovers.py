@@ -141,7 +141,9 @@ class FailoverTracker:
     def _follow(self, failover: OwedFailover, seen: ClusterObserved) -> None:
         condition = self.conditions[failover.client]
         failover.allowed_s = max(failover.allowed_s, condition.allowed_s)  # an operator may have raised a period
-        if failover.host not in seen.lost and not failover.new_host:
+        # A guest node can fail, lose its group and return between two observations.
+        has_left = bool(failover.new_host) or not (failover.displaced or condition.host in ("", failover.host))
+        if failover.host not in seen.lost and not has_left:
             self._end(failover.client, seen.at_s, FailoverEnding.HOST_RETURNED)
             return
         failover.obstacle = condition.obstacle if seen.quorum else NO_QUORUM

@@ -346,3 +346,26 @@ def test_outage_of_the_own_clients_is_inconclusive_but_excuses_no_later_one(late
     run.down(later_down_s)
     run.serve()
     assert run.problems() == {ACCOUNTED: outcome, DOWNTIME: outcome}
+
+
+@pytest.mark.parametrize(("host", "outcome"), [("HV2", "passed"), ("HV1", "not checked")])
+def test_move_that_is_first_seen_with_the_return_of_the_host_is_a_failover(host: str, outcome: str) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.inject()
+    run.observe(DEAD)
+    run.down(4)
+    run.condition = replace(run.condition, host=host)
+    run.repair()
+    (check,) = (check for check in judge(run.end()).checks if check.name == FAILS_OVER)
+    assert check.outcome.value == outcome
+
+
+def test_gap_in_which_the_clients_did_not_run_is_not_called_an_outage() -> None:
+    run = after_a_failover(WATCH)
+    since_s = run.now_s
+    run.down(10)
+    run.add(rec.MachineBusy(since_s, stalled=True))
+    run.serve()
+    (problem,) = judge(run.end()).problems
+    assert (problem.outcome.value, problem.text.startswith("D1 may have been down")) == ("inconclusive", True)
