@@ -55,7 +55,7 @@ class ClusterEvidence:
             self._record_floating_addresses(addresses)
 
     def _note_silent_nodes(self, began_us: int) -> None:
-        """A poll first finds the running nodes, which takes seconds if one hangs, and then queries those."""
+        """A poll first finds the running nodes, which is slow if one hangs, and then queries those."""
         queried_us = max(began_us, wall_clock_us() - int(STATUS_TIMEOUT_S * US_PER_S))
         earlier, self.silent_since_us = self.silent_since_us, {}
         for member in self.snapshot.members:
