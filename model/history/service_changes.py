@@ -31,6 +31,8 @@ EFFECT_US: Final = 3_000_000
 """How long after a fault a check must succeed to show that the fault has spared a group."""
 LATE_US: Final = 2_000_000
 """An outage that is noticed this long after the last successful check has begun well before its line."""
+UNCHECKED_US: Final = 4_000_000
+"""A recovery that is noticed this long after the last failed check may have happened well before its line."""
 _REASONS: Final = {
     DownPhase.RESILIENCY: "{host} is isolated",
     DownPhase.STOP: "it is stopping on {host}",
@@ -69,6 +71,7 @@ class _ServedGroup:
         is_down: Whether the latest line about it says that it is not served.
         is_checked: Whether a client checks it.
         served_us: When the latest successful check was sent.
+        unserved_us: The latest time at which it is known to have been down.
         contradictions: How many checks in a row have disagreed with `runs`.
         fault_us: The time of the latest fault whose effect on the group has not been said yet.
         recovered_us: When its latest outage ended.
@@ -80,6 +83,7 @@ class _ServedGroup:
     is_down: bool = False
     is_checked: bool = False
     served_us: int = 0
+    unserved_us: int = 0
     contradictions: int = 0
     fault_us: int | None = None
     recovered_us: int = 0
@@ -138,6 +142,8 @@ class ServiceChanges:
             group = self._groups.get(name)
             if group is not None and not error:
                 group.served_us = max(group.served_us, results.sent_us)
+            elif group is not None:
+                group.unserved_us = max(group.unserved_us, results.wall_us)
             if group is None or results.sent_us < group.known_us:
                 continue
             group.known_us, group.is_checked = results.sent_us, True
@@ -160,6 +166,7 @@ def _time_of_day(wall_us: int) -> str:
 
 def _goes_down(group: _ServedGroup, reason: str, at_us: int) -> _Line:
     group.is_down, group.fault_us = True, None
+    group.unserved_us = max(group.unserved_us, at_us)
     if group.served_us and at_us - group.served_us >= LATE_US:
         reason += f"; the last successful check was at {_time_of_day(group.served_us)} UTC"
     return _Line(NOT_SERVED, "is no longer served", reason)
@@ -174,7 +181,10 @@ def _checked(group: _ServedGroup, error: str, at_us: int) -> Iterator[_Line]:
         yield _goes_down(group, error, at_us)
     elif not error and group.is_down:
         group.is_down, group.recovered_us = False, at_us
-        yield _Line(SERVED_AGAIN, "is served again")
+        reason = ""
+        if at_us - group.unserved_us >= UNCHECKED_US:
+            reason = f"it may have been earlier: no client has checked it since {_time_of_day(group.unserved_us)} UTC"
+        yield _Line(SERVED_AGAIN, "is served again", reason)
 
 
 def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> Iterator[_Line]:

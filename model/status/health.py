@@ -62,6 +62,7 @@ class HealthProblem:
 
 UNREACHABLE: Final = "unreachable"
 """The state of a process that cannot be inspected, and whose port does not respond. It may still be running."""
+_OUT_OF_REACH: Final = "in an unknown state, because this container has left a network (see `docker network connect`)"
 NO_DATABASE: Final = HealthProblem("", f"{ALL_WIPED} ({REBUILD_REMEDY})", needs_operator=True)
 NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
 """After a file share or cloud witness fails, this problem lasts for WitnessRestartInterval (default 15 minutes)."""
@@ -73,7 +74,8 @@ class LabState:
 
     `stopped`: the processes that are "dead", "frozen" or UNREACHABLE, with that state. `client_errors`: the groups
     that failed a client's request, with the error. `guest_problems`: one for each unhealthy guest cluster.
-    `disconnected`: the Docker networks that each container lacks.
+    `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
+    because the caller's own container has left their networks.
     """
 
     cluster: ClusterView
@@ -82,6 +84,7 @@ class LabState:
     client_errors: Mapping[str, str] = field(default_factory=dict)
     guest_problems: tuple[HealthProblem, ...] = ()
     disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    out_of_reach: frozenset[str] = frozenset()
 
 
 def verdict(lab: LabState) -> Health:
@@ -102,6 +105,8 @@ def problems(lab: LabState) -> list[HealthProblem]:
     for name, networks in lab.disconnected.items():
         if name not in evicted:
             found.append(_is(name, f"disconnected from {', '.join(networks)} (undo it with `docker network connect`)"))
+    if view is None and not lab.out_of_reach.isdisjoint(node.name for node in lab.cluster.definition.nodes):
+        return [*found, HealthProblem("", f"the nodes are {_OUT_OF_REACH}")]
     if view is None:
         return [*found, HealthProblem("", "no node is responding")]
     if lab.cluster.is_wiped:
@@ -111,7 +116,8 @@ def problems(lab: LabState) -> list[HealthProblem]:
     # Votes are still being adjusted while a node is missing, so they are not reported as a separate problem.
     found += list(_node_problems(lab, evicted)) or vote_problems(view)
     if not lab.array_replies and "san" not in lab.stopped:
-        found.append(HealthProblem("san", "the array is not responding"))
+        state = _OUT_OF_REACH if "san" in lab.out_of_reach else "not responding"
+        found.append(HealthProblem("san", f"the array is {state}"))
     unreachable = {*lab.stopped} if lab.array_replies else {*lab.stopped, "san"}
     found += [HealthProblem(loss.subject, loss.text) for loss in redundancy.lost_links(lab.cluster, unreachable)]
     full = (volume for volume in view.volumes if volume.space.full)

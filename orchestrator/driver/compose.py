@@ -243,7 +243,9 @@ class Compose:
             else:
                 needed = _needed_networks(self.initial_definition, name, role)
                 missing = tuple(network for network in needed if network not in found.networks)
-                members.append(LabMember(name, role, found.state, NodeId(node), disconnected=missing))
+                member = LabMember(name, role, found.state, NodeId(node), disconnected=missing)
+                is_out_of_reach = found.address() is not None and found.address(own) is None and not missing
+                members.append(replace(member, is_out_of_reach=is_out_of_reach))
         return tuple(members)
 
     async def changed_at(self, name: str, state: str, network: str, *, after_us: int) -> int | None:

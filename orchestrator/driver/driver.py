@@ -156,6 +156,8 @@ class LabMember:
     """A text that changes whenever the process is started again, or "" if that is unknown."""
     disconnected: tuple[str, ...] = ()
     """The Docker networks that its container needs, but is not connected to."""
+    is_out_of_reach: bool = False
+    """Whether its container has its networks, but the container of the caller is on none of them."""
 
     @property
     def is_needed(self) -> bool:

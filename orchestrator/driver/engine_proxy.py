@@ -5,15 +5,17 @@ network, and listens on a Unix socket in a volume that it shares with the consol
 offers the operations of `ContainerEngine`, and checks that each container belongs to its project.
 
     POST /OPERATION   a JSON object of arguments; the reply is {"result": ...} or {"status", "text", "remedy"}
+    GET /             an empty reply, without asking the engine: the proxy is not paused
 """
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
+import socket
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any, Final, get_args
 
 import aiohttp
 from aiohttp import web
@@ -22,6 +24,23 @@ from model.errors import Exit, Failure
 
 from .engine import Container, ContainerAction, ContainerChange, ContainerEngine
 from .state import ProcessState
+
+PING_TIMEOUT_S: Final = 3.0
+PING_EVERY_S: Final = 1.0
+"""How often the proxy is pinged while a request waits. The engine itself may take a minute."""
+_REMEDY: Final = "run `docker compose start engine-proxy`, or `docker compose unpause engine-proxy`"
+
+
+def responds(path: str) -> bool:
+    """Return True if the proxy at a Unix socket replies within PING_TIMEOUT_S. A paused one still takes connections."""
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(PING_TIMEOUT_S)
+        try:
+            client.connect(path)
+            client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            return bool(client.recv(4096))
+        except OSError:
+            return False
 
 
 class EngineProxy:
@@ -32,19 +51,23 @@ class EngineProxy:
         self._project = project
         self._networks = [f"{project}_{network}" for network in networks]
 
-    async def serve(self, socket: Path, ready: Callable[[], None]) -> None:
-        """Listen at `socket` until cancelled. Raises OSError."""
+    async def serve(self, path: Path, ready: Callable[[], None]) -> None:
+        """Listen at the Unix socket `path` until cancelled. Raises OSError."""
         application = web.Application()
         application.router.add_post("/{operation}", self._handle)
+        application.router.add_get("/", self._ping)
         runner = web.AppRunner(application, access_log=None)
         await runner.setup()
         try:
-            await web.UnixSite(runner, socket).start()
-            await asyncio.to_thread(socket.chmod, 0o666)  # the console runs as another user; the volume limits access
+            await web.UnixSite(runner, path).start()
+            await asyncio.to_thread(path.chmod, 0o666)  # the console runs as another user; the volume limits access
             ready()
             await asyncio.Event().wait()
         finally:
             await runner.cleanup()
+
+    async def _ping(self, _: web.Request) -> web.Response:
+        return web.Response()
 
     async def _handle(self, request: web.Request) -> web.Response:
         try:
@@ -91,8 +114,8 @@ class EngineProxy:
 class ProxiedEngine:
     """The client: a `ContainerEngine` behind the proxy's socket. All methods raise Failure."""
 
-    def __init__(self, socket: str) -> None:
-        self._socket = socket
+    def __init__(self, path: str) -> None:
+        self._socket = path
 
     async def containers(self, project: str) -> dict[str, Container]:
         """Return the containers of the project, keyed by service."""
@@ -120,6 +143,20 @@ class ProxiedEngine:
         return str(await self._call("fact_log", id=container_id, folder=folder))
 
     async def _call(self, operation: str, **arguments: object) -> Any:
+        request = asyncio.create_task(self._request(operation, arguments), name="ask the engine proxy")
+        try:
+            while True:
+                await asyncio.wait([request], timeout=PING_EVERY_S)
+                is_silent = not request.done() and not await asyncio.to_thread(responds, self._socket)
+                if request.done():
+                    return request.result()
+                if is_silent:
+                    text = f"the engine proxy did not reply within {PING_TIMEOUT_S:g} s"
+                    raise Failure(Exit.UNREACHABLE, text, _REMEDY)
+        finally:
+            request.cancel()
+
+    async def _request(self, operation: str, arguments: dict[str, object]) -> Any:
         try:
             async with (
                 aiohttp.ClientSession(connector=aiohttp.UnixConnector(self._socket)) as session,
@@ -127,8 +164,7 @@ class ProxiedEngine:
             ):
                 reply = await response.json()
         except (aiohttp.ClientError, TimeoutError) as error:
-            remedy = "start it: `docker compose start engine-proxy`"
-            raise Failure(Exit.UNREACHABLE, f"the engine proxy did not reply: {error}", remedy) from None
+            raise Failure(Exit.UNREACHABLE, f"the engine proxy did not reply: {error}", _REMEDY) from None
         if "result" not in reply:
             raise Failure(Exit(reply["status"]), reply["text"], reply["remedy"])
         return reply["result"]

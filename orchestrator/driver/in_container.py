@@ -48,10 +48,10 @@ REMEDY: Final = "use the `console` service (see DOCKER_SOCKET in compose.yaml), 
 
 def driver(definition: Path, project: str) -> Driver:
     """Return the driver for use inside a container of `project`, with the engine proxy if available. Raises Failure."""
-    from .engine_proxy import ProxiedEngine  # imports aiohttp, which most commands do not need
+    from .engine_proxy import ProxiedEngine, responds  # imports aiohttp, which most commands do not need
 
     inside = InContainer(definition)
-    if not engine.accepts_connections(engine.PROXY_SOCKET):
+    if not responds(engine.PROXY_SOCKET):
         return inside
     return Compose(project, inside.record, ProxiedEngine(engine.PROXY_SOCKET))
 

@@ -140,7 +140,10 @@ class Snapshot(ClusterView):
         stopped = {m.name: m.condition for m in self.members if m.state is not ProcessState.RUNNING and m.is_needed}
         disconnected = {m.name: m.disconnected for m in self.members if m.disconnected and m.is_needed}
         array_replies = self.luns is not None
-        return health.LabState(self, stopped, array_replies, self.client_errors, self.guest_problems, disconnected)
+        out_of_reach = frozenset(m.name for m in self.members if m.is_out_of_reach)
+        return health.LabState(
+            self, stopped, array_replies, self.client_errors, self.guest_problems, disconnected, out_of_reach
+        )
 
     def why_unserved(self, name: str) -> str:
         """Return why a VM or role is not served, or "" if it is. The snapshot must include a client check."""

@@ -195,7 +195,8 @@ async def test_watch_is_inconclusive_if_its_own_container_is_disconnected() -> N
     assert "own clients were cut off (disconnect console from clients)" in " ".join((await watch).split())
 
 
-async def test_console_uses_the_engine_again_after_the_proxy_was_down() -> None:
+@pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("pause", "unpause")])
+async def test_console_uses_the_engine_again_after_the_proxy_was_down(fault: str, repair: str) -> None:
     async def until_shown(host: str, process: str) -> None:
         for _ in range(2 * WAIT_S):
             url = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/cluster"
@@ -206,13 +207,26 @@ async def test_console_uses_the_engine_again_after_the_proxy_was_down() -> None:
         pytest.fail(f"the console does not call {host} {process}")
 
     owner = await _owner_once_healthy()
-    await docker("kill", _container("engine-proxy"), _container(owner))
+    await docker(fault, _container("engine-proxy"))
     try:
+        await docker("kill", _container(owner))
         await until_shown(owner, "unreachable")
-        await docker("start", _container("engine-proxy"))
+        assert "D1 is online" in await _hvc("wait", "D1")
+    finally:
+        await docker(repair, _container("engine-proxy"))
+    try:
         await until_shown(owner, "dead")
     finally:
-        await docker("start", _container("engine-proxy"), _container(owner))
+        await docker("start", _container(owner))
+
+
+async def test_array_is_not_blamed_if_the_console_has_left_its_network() -> None:
+    await _owner_once_healthy()
+    await docker("network", "disconnect", f"{PROJECT}_storage", _container("console"))
+    try:
+        assert "because this container has left a network" in " ".join((await _hvc("status")).split())
+    finally:
+        await docker("network", "connect", f"{PROJECT}_storage", _container("console"))
 
 
 async def test_new_log_follows_a_vm_that_a_dead_leader_has_placed() -> None:

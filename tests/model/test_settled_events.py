@@ -177,3 +177,13 @@ def test_death_that_is_reported_after_the_recovery_has_not_spared_the_vm(death_s
 def test_disconnection_of_the_observer_says_that_its_clients_are_affected() -> None:
     (line,) = lines(connection_changed(us(10), "orchestrator", "clients", 0, connected=False))
     assert line.startswith("10 The orchestrator was disconnected from the network clients: its clients may see")
+
+
+@pytest.mark.parametrize(("last_failure_s", "is_dated"), [(11, False), (39, True)])
+def test_recovery_that_no_client_has_watched_is_not_dated_by_the_next_check(
+    last_failure_s: int, is_dated: bool
+) -> None:
+    failed = [check(sent_s, "refused") for sent_s in range(10, last_failure_s + 1)]
+    *_, recovery = lines(*failed, check(40))
+    assert recovery.startswith("40 D1 is served again")
+    assert ("no client has checked it since 00:00:11 UTC" not in recovery) == is_dated

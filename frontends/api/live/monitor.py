@@ -30,7 +30,8 @@ from model.status.health import LabState
 from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver
-from orchestrator.driver.engine import PROXY_SOCKET, accepts_connections
+from orchestrator.driver.engine import PROXY_SOCKET
+from orchestrator.driver.engine_proxy import responds
 from orchestrator.driver.in_container import InContainer
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views, records
@@ -50,6 +51,10 @@ REORDER_S: Final = 0.015
 """Facts are buffered this long, so that facts from different nodes can be sorted by time."""
 SNAPSHOT_INTERVAL_S: Final = 10.0
 """The interval between snapshots while no facts arrive."""
+UNHEALTHY_INTERVAL_S: Final = 1.0
+"""The same while the lab has a problem, whose end may cause no fact."""
+ROWS_PER_S: Final = 50
+"""A pause between snapshots lasts at most one second for this many pairs of a node and a group."""
 SNAPSHOT_BACKOFF: Final = 4.0
 """The pause after a snapshot, as a multiple of the time the snapshot took. It avoids overloading a large lab."""
 LOST_CONTACT: Final = "the lab has stopped, or the server has lost contact with it or with its container engine"
@@ -70,7 +75,10 @@ def pause_after(snapshot: Snapshot, took_s: float) -> float:
         took_s -= STATUS_TIMEOUT_S
     if NO_REPLY in snapshot.client_errors.values():
         took_s -= CHECK_TIMEOUT_S
-    return max(0.1, SNAPSHOT_BACKOFF * took_s)
+    # A small lab is never slow because of its snapshots, but they can wait for frozen nodes.
+    rows = len(snapshot.definition.nodes) * len(snapshot.definition.groups)
+    longest_s = max(UNHEALTHY_INTERVAL_S, rows / ROWS_PER_S)
+    return max(0.1, min(SNAPSHOT_BACKOFF * took_s, longest_s))
 
 
 class LiveLab:
@@ -226,6 +234,7 @@ class LiveLab:
             await asyncio.sleep(QUIET_S)
             if (total := self.event_list().total) != published:
                 published = total
+                self._stale.set()  # only a client may have noticed the event
                 self._notify()
 
     async def _read_unread_logs(self) -> None:
@@ -340,8 +349,9 @@ class LiveLab:
     async def _refresh(self) -> None:
         """Take a snapshot after new facts, and at least every SNAPSHOT_INTERVAL_S."""
         while True:
+            is_healthy = self.status is None or self.status["healthy"]
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(SNAPSHOT_INTERVAL_S):
+                async with asyncio.timeout(SNAPSHOT_INTERVAL_S if is_healthy else UNHEALTHY_INTERVAL_S):
                     await self._stale.wait()
             self._stale.clear()
             await self._wait_for_quiet()
@@ -464,7 +474,7 @@ class LabMonitor:
         """Raise Failure once the engine proxy can be used, so that the monitor starts again. A run may end first."""
         while True:
             await asyncio.sleep(1.0)
-            has_engine = accepts_connections(PROXY_SOCKET) and not isinstance(self._choose(), InContainer)
+            has_engine = await asyncio.to_thread(responds, PROXY_SOCKET) and not isinstance(self._choose(), InContainer)
             if has_engine and not self.runs.is_active:
                 raise Failure(Exit.NOT_FOUND, "the console is reconnecting to the lab", "try again in a moment")
 

@@ -280,10 +280,13 @@ def _links(lab: LiveLab) -> Iterator[Notice]:
         kind = link.partition(":")[0]
         return link not in stopped and kind not in stopped
 
+    all_buses = {f"bus:{bus}" for bus in lab.definition.enabled_buses} - stopped
     names = []
     links: set[str] = set()
     for name, node in scene["nodes"].items():
         cut = set(filter(is_unexplained, node["cut"]))
+        if cut >= all_buses and not _has_known_link_fault(lab, name):
+            cut -= all_buses  # a node that is up and hears no other has lost its peers, which have their own notice
         if cut and node_state(node) == "Up":
             names.append(name)
             links |= cut
@@ -291,6 +294,12 @@ def _links(lab: LiveLab) -> Iterator[Notice]:
         text = f"Links down: {link_titles(sorted(links))}.{_containers(lab, names)}"
         remedy = _remedy(lab, "node", names, "Heal all links", "Heal the links of")
         yield Notice("wait", f"{name_list(names)} lost a link.", text, ("node", names[0]), *remedy)
+
+
+def _has_known_link_fault(lab: LiveLab, name: str) -> bool:
+    members = () if lab.snapshot is None else lab.snapshot.members
+    is_disconnected = any(member.name == name and member.disconnected for member in members)
+    return is_disconnected or bool(lab.scene["nodes"][name]["injected"])
 
 
 def _vms_on(lab: LiveLab, item: tuple[str, str] | None) -> list[str]:

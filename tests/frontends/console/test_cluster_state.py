@@ -432,8 +432,23 @@ def test_vm_with_nowhere_to_fail_over_has_a_notice(lab: LiveLab) -> None:
 
 
 def test_monitor_backs_off_from_a_slow_lab_but_not_from_a_silent_array() -> None:
-    assert pause_after(Snapshot(DEFINITION, {}, luns=()), 3.25) == 13
-    assert pause_after(Snapshot(DEFINITION, {}, luns=None, client_errors={"SQL 01": NO_REPLY}), 3.25) == 1
+    large = replace(DEFINITION, groups=tuple(Role(f"D{n}", VirtualDisk(LunId(n))) for n in range(4, 204)))
+    assert pause_after(Snapshot(large, {}, luns=()), 3.25) == 13
+    assert pause_after(Snapshot(large, {}, luns=None, client_errors={"D4": NO_REPLY}), 3.25) == 1
+
+
+def test_monitor_does_not_back_off_from_a_small_lab_whose_nodes_are_frozen() -> None:
+    assert pause_after(Snapshot(DEFINITION, {}, luns=()), 6.0) == 1
+
+
+def test_node_that_hears_no_peer_is_not_said_to_have_lost_its_links(lab: LiveLab) -> None:
+    def lose(bus: str) -> list[str]:
+        for peer in (2, 3, 4):
+            record(lab, 10, 1, "ROUTE_DOWN", route=bus, peer=peer)
+        return [notice.headline for notice in notices(lab)]
+
+    assert lose("A") == ["HV-1 lost a link."]
+    assert lose("B") == []
 
 
 def test_incident_before_the_removal_of_a_vm_is_not_said_to_have_had_no_downtime(lab: LiveLab) -> None:
