@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import signal
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -30,6 +31,8 @@ STARTED_S: Final = 60.0
 POLL_S: Final = 0.2
 PREFIX: Final = "hvc-"
 """The prefix of generated project names. It makes leftover projects easy to find with `docker compose ls -a`."""
+KILLED_STATUS: Final = 128 + signal.SIGKILL
+LOG_LINES: Final = 40
 KEPT: Final = "Docker could not remove network "
 
 
@@ -71,9 +74,24 @@ async def up(lab: Lab, name: str, image: str, progress: Progress = silent) -> As
             await docker(*command, limit_s=UP_S, variables={container_image.VARIABLE: image})
             await _wait_until_running(driver, {node.id for node in lab.nodes})
             yield driver
+        except Failure:
+            with contextlib.suppress(Failure):  # it must not hide the first error
+                await _report_exits(project_name, progress)
+            raise
         finally:
             for network in await asyncio.shield(remove(project_name, "-f", file)):
                 progress(f"{KEPT}{network}; it is empty, and can be removed after Docker restarts")
+
+
+async def _report_exits(project: str, progress: Progress) -> None:
+    """Print the end of the log of each container that has failed by itself, since it is about to be removed."""
+    listed = await docker(*command_for(project), "ps", "--status=exited", "--format", "{{.Service}} {{.ExitCode}}")
+    for service, status in map(str.split, listed.splitlines()):
+        if int(status) not in (0, KILLED_STATUS):
+            progress(f"{service} has exited with status {status}")
+            log = await docker(*command_for(project), "logs", "--no-color", f"--tail={LOG_LINES}", service)
+            for line in log.splitlines():
+                progress(line)
 
 
 def _write(folder: Path, lab: Lab) -> None:

@@ -75,7 +75,7 @@ async def _resolve(name: str) -> list[IPv4Address]:
 def _look_up(name: str) -> list[IPv4Address]:
     try:
         found = socket.getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_STREAM)
-    except OSError:
+    except (OSError, UnicodeError):  # with a long project name, the network's name is too long for DNS
         return []
     return [IPv4Address(address[0]) for *_, address in found]
 

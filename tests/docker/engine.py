@@ -43,5 +43,5 @@ def compose(project: str, *arguments: str, status: int = 0) -> str:
     environment = {**os.environ, **FREE_PORTS}
     command = ["docker", "compose", "-p", project, *arguments]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=540, check=False)
-    assert done.returncode == status, done.stderr[-3000:]
+    assert done.returncode == status, f"exit status {done.returncode}: {done.stderr[-3000:]}"
     return done.stdout + (done.stderr if status else "")

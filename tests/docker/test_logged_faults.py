@@ -270,7 +270,8 @@ async def test_status_without_quorum_lists_the_vms_that_the_cluster_last_had() -
     await _hvc("add", "vm", "Late")
     await _hvc("move", "Late", "HyperV-3")
     hosts = [_container(f"hyperv-{number}") for number in (1, 2, 3)]
-    await docker("kill", *hosts)
+    await docker("kill", hosts[2])  # first, because the last host to die may keep quorum with the witness
+    await docker("kill", *hosts[:2])
     try:
         await docker("start", hosts[2])
         engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Late", "--timeout=15", status=Exit.TIMEOUT)

@@ -6,6 +6,7 @@ Needs a Docker engine and compose v2. The image is built unless HVC_IMAGE names 
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +19,7 @@ from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.engine import PROJECT
 from orchestrator.launch import compose_project
+from orchestrator.scenario.lab import lab_for
 from orchestrator.scenario.run import CONTAINER_TIME_SCALE, run
 from tests.conftest import nightly
 from tests.scenarios.files import find, read
@@ -63,7 +65,10 @@ async def test_scenario_passes_in_containers_and_leaves_no_docker_objects(
     name: str, image: str, tmp_path: Path
 ) -> None:
     messages: list[str] = []
-    outcome = await run(allow_for_array_start(read(find(name))), tmp_path, messages.append, image)
+    try:
+        outcome = await run(allow_for_array_start(read(find(name))), tmp_path, messages.append, image)
+    except Failure as error:
+        pytest.fail("\n".join([error.text, *messages]), pytrace=False)
     if outcome.broken:
         pytest.fail("\n".join([outcome.broken, *messages]), pytrace=False)  # an assertion would truncate the output
     assert leftovers(messages) == set()
@@ -85,6 +90,26 @@ async def test_scenario_interrupted_during_startup_leaves_no_docker_objects(imag
     with pytest.raises(asyncio.CancelledError):
         await running
     assert leftovers(messages) == set()
+
+
+async def test_failed_run_prints_the_log_of_a_container_that_has_exited_by_itself(image: str) -> None:
+    messages: list[str] = []
+    lab = lab_for(parse("exit", 'why = "a test"\n[[step]]\nwait_s = 1\n'), time_scale=CONTAINER_TIME_SCALE)
+
+    async def start_with_damaged_state() -> None:
+        async with compose_project.up(lab, f"exit-{os.getpid()}", image, messages.append) as driver:
+            await driver.kill("HyperV-1")
+            volume = f"--volume={driver.project}_hyperv-1-data:/data"
+            damage = "rm -f /data/clusdb.sqlite*; echo not a database >/data/clusdb.sqlite"
+            await compose.docker("run", "--rm", "--network=none", volume, "--entrypoint=sh", image, "-c", damage)
+            await compose.docker("start", f"{driver.project}-hyperv-1-1")
+            await compose.docker("wait", f"{driver.project}-hyperv-1-1")
+            raise Failure(Exit.TIMEOUT, "the lab is not healthy")
+
+    with pytest.raises(Failure, match="the lab is not healthy"):
+        await start_with_damaged_state()
+    assert "hyperv-1 has exited with status 65" in messages
+    assert any("the saved state is corrupt" in line for line in messages)
 
 
 async def test_missing_image_is_refused_with_build_command(tmp_path: Path) -> None:
