@@ -14,7 +14,9 @@
         state: drained
 
     - name: Restart the node
-      ansible.builtin.command: hvc {{ item }} {{ inventory_hostname | quote }}
+      ansible.builtin.command:
+        cmd: hvc {{ item }} {{ inventory_hostname | quote }}
+        chdir: "{{ inventory_dir }}" # the lab's folder; Ansible would use that of this file
       loop: [stop --shutdown, start]
       delegate_to: localhost
       changed_when: true

@@ -87,5 +87,5 @@ Assert-Reported moved-disk-dynamic { Stop-VM Child; Move-VMStorage Child $root\C
 Remove-Machine Child
 
 $null = New-VHD $root\empty.vhdx 127GB; $null = New-VHD $root\fixed.vhdx 40MB -Fixed
-foreach ($disk in Get-Api objects/vhd) { Assert-Equal "$($disk.Path),$($disk.FileSize),$($disk.FileSize)" @($disk.Path; (Get-VHD $disk.Path).FileSize; (Get-ChildItem $disk.Path).Length) }
+foreach ($disk in Get-Api objects/vhd) { Assert-Equal "$($disk.path),$($disk.file_size),$($disk.file_size)" @($disk.path; (Get-VHD $disk.path).FileSize; (Get-ChildItem $disk.path).Length) }
 'done'
