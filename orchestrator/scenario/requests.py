@@ -81,9 +81,7 @@ class StepRequests:
             return (await provide_witness(observer, operation))[0]
         if isinstance(operation, op.NewCluster):
             return await with_luns(observer, operation, await observer.poll_all())
-        if isinstance(operation, op.RemoveVm):
-            await self._read_back_before_stop(operation.name)
-        if isinstance(operation, op.Offline):
+        if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline):
             await self._read_back_before_stop(operation.name)
         if not isinstance(operation, op.LunOperation):
             return operation

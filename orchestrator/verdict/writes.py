@@ -181,6 +181,9 @@ def check_writes(timeline: RunTimeline, results: Mapping[str, ReadBackResult]) -
             problems.append(CheckResult(NO_LOSS, FAILED, text, client=result.vm, period=result.lost_during))
         elif result.vm not in retired and (missing := _missing_evidence(timeline, result)):
             problems.append(missing)
+        elif result.vm in timeline.removed and result.error and result.acknowledged:
+            text = f"{result.vm} was removed with its writes, and {result.error}"
+            problems.append(CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it while it is served"))
     if problems:
         return worst_of(problems)
     read = [result for result in results.values() if not result.error]

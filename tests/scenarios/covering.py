@@ -48,6 +48,7 @@ COVERING: Final = (
     "resource-monitor-killed",
     "restore-on-redirected-volume",
     "role-added-and-changed",
+    "role-removed",
     "role-failed-over",
     "site-link-cut",
     "sites-made-at-run-time",

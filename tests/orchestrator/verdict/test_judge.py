@@ -13,7 +13,7 @@ from model.values import replace
 from orchestrator.chaos.html_report import render
 from orchestrator.verdict import records as rec
 from orchestrator.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
-from orchestrator.verdict.check import PASSED
+from orchestrator.verdict.check import INCONCLUSIVE, PASSED
 from orchestrator.verdict.conduct import REPLAYED, TESTED
 from orchestrator.verdict.history import HistoryFile, read_history
 from orchestrator.verdict.judge import judge
@@ -309,6 +309,15 @@ def test_records_on_the_kept_disk_of_a_removed_vm_are_not_invented() -> None:
     history += [rec.ReadBackBegan("D2"), replace(read, client="D2"), rec.ReadBackEnded("D2")]
     assert "never written" in compare_writes(history)["D2"].damage[0]
     assert compare_writes([rec.GroupRemoved("D1"), *history])["D2"].damage == ()
+
+
+@pytest.mark.parametrize(("was_read_back", "expected"), [(True, PASSED), (False, INCONCLUSIVE)])
+def test_group_that_a_step_removes_passes_only_if_it_was_read_back(was_read_back: bool, expected: object) -> None:
+    read_back = (rec.ReadBackBegan, rec.ValuesRead, rec.ReadBackEnded)
+    history = [record for record in after_a_failover().end() if was_read_back or not isinstance(record, read_back)]
+    history += [rec.StopPlanned("D1"), rec.GroupRemoved("D1")]
+    (check,) = (check for check in judge(history).checks if check.name == NO_LOSS)
+    assert check.outcome is expected
 
 
 def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_next() -> None:
