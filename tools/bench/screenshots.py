@@ -6,6 +6,7 @@ Each page is photographed healthy and after a failure, wide and narrow, light an
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import subprocess
@@ -64,7 +65,8 @@ def running_lab(lab: str) -> Iterator[str]:
                 finally:
                     console.terminate()
         finally:
-            subprocess.run([HVC, "down", "--purge"], cwd=folder, env=environment, capture_output=True, check=False)
+            for started in json.loads(hvc("labs", "--local", "--json")):
+                hvc("down", "--purge", "--lab", started["name"])  # the lab of a file elsewhere must be named
 
 
 @contextlib.contextmanager
