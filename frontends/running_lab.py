@@ -30,7 +30,7 @@ from model.values import replace
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import luns
+from orchestrator.operate.storage import luns
 
 if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosResult

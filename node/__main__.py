@@ -17,6 +17,7 @@ from hvcluster.v1 import chaos_pb2_grpc, console_pb2_grpc, node_pb2_grpc
 from model.errors import Failure
 from model.operations import Shutdown
 from model.status.membership import why_no_member
+from node.vm.qemu.process import QemuFiles
 from runtime.process import container_health, logs, loop, parent, qemu, ready, termination
 from runtime.process.config import BadConfig
 from runtime.process.link_store import LinkStore
@@ -33,7 +34,6 @@ from .core.interface.saved_state import SavedState
 from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
 from .driver import ClusterService
-from .guest.qemu import QemuFiles
 from .net import migration_stream, peers, vm_console, vm_network
 from .options import NodeSetup
 from .state.fact_log import FactLog

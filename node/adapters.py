@@ -32,6 +32,14 @@ from model.storage.witness_file import ShareReply, ShareRequest
 from model.values import replace
 from node.core.disk.interface import PathAllowed
 from node.core.interface.disk_tasks import DiskNews
+from node.core.vm.interface import Damaged, Infects, SetDiskTimeouts
+from node.vm.contagion import Contagion
+from node.vm.host import VmHost
+from node.vm.interface import VmEnvironment, now_us
+from node.vm.program import ProgramFile
+from node.vm.qemu.migration import Arrivals
+from node.vm.qemu.process import QemuFiles
+from node.vm.unplugged import UnpluggedVms
 from runtime.process import client_network
 from runtime.process.logs import Logger, OncePerSender
 from runtime.security import credentials, storage
@@ -41,18 +49,10 @@ from .addresses import NodeAddresses
 from .array.disk_export import DiskExporter
 from .array.initiator import Initiator
 from .array.path import PathDirection, Timeouts
-from .core.guest.interface import Damaged, Infects, SetDiskTimeouts
 from .core.interface import effects as fx
 from .core.interface import events as ev
-from .core.interface.messages import GuestImage, Heartbeat, Message
+from .core.interface.messages import Heartbeat, MemoryImage, Message
 from .driver import ClusterService
-from .guest.contagion import Contagion
-from .guest.host import VmHost
-from .guest.interface import VmEnvironment, now_us
-from .guest.program import ProgramFile
-from .guest.qemu import QemuFiles
-from .guest.qemu_migration import Arrivals
-from .guest.unplugged import UnpluggedVms
 from .net import codec
 from .net.announcer import Announcer
 from .net.bus import HeartbeatBus, MqttBus
@@ -480,7 +480,7 @@ class Adapters:
         resumed, restored = self.vms.resumed(group, fencing_token), self.vms.restored(group, fencing_token)
         self.service.post(ev.VmStarted(group, fencing_token, resumed, address, restored))
 
-    def _vm_paused(self, group: str, fencing_token: FencingToken, move: int, image: GuestImage) -> None:
+    def _vm_paused(self, group: str, fencing_token: FencingToken, move: int, image: MemoryImage) -> None:
         self.service.post(ev.VmPaused(group, fencing_token, move, image))
 
     def _vm_frozen(self, group: str, fencing_token: FencingToken, reason: str | None) -> None:

@@ -31,6 +31,7 @@ from model.history.recorded import RecordedFact, from_lines
 from model.status.view import RunView, View
 from model.storage.scsi import Transport
 from model.values import replace
+from node.vm.qemu.process import QemuProgram
 from runtime.rpc import operation_codec, view_codec
 from runtime.security.consent import Consent
 
@@ -39,7 +40,6 @@ from .core.interface.requests import MAX_REQUEST_ID, Request
 from .core.requests.dispatch import outcome_of
 from .core.requests.rehearsal import Rehearsal
 from .core.requests.requests import NO_LEADER
-from .guest.qemu import QemuProgram
 from .net.link_faults import LinkFaults
 from .state.fact_log import FactLog, NumberedFact
 

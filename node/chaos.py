@@ -17,10 +17,10 @@ from model.errors import Failure
 from model.formats import canonical_json
 from model.links.table import LinkTable
 from model.storage.damage import CAUGHT, DAMAGES
+from node.core.vm.health import HALT, SERVICE_PREFIX
 from runtime.process.link_store import LinkStore
 from runtime.rpc import guard
 
-from .core.guest.health import HALT, SERVICE_PREFIX
 from .net.link_faults import LinkFaults
 
 SERVICE: Final = chaos_pb2.DESCRIPTOR.services_by_name["Chaos"].full_name

@@ -16,6 +16,7 @@ from model.lab import blob_account
 from model.storage.isid import MAX_PATH_NAME, is_encodable
 from model.storage.scsi import Transport
 from model.values import replace
+from node.vm.program import ProgramFile
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import ChapCredentials
 from runtime.process import logs, loop, parent, ready, termination
@@ -25,9 +26,8 @@ from runtime.security.credentials import add_argument as add_credentials
 
 from .addresses import NodeAddresses
 from .core.quorum.force_quorum import Start
-from .guest import program
-from .guest.program import ProgramFile
 from .net.witness_client import WitnessAddress
+from .vm import program
 
 STOP_TIMEOUT_S = 30.0
 

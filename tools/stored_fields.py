@@ -26,8 +26,8 @@ from node.core.interface.catalog_commands import MountResult
 from node.core.interface.commands import Command
 from node.core.interface.saved_state import RaftSnapshot
 from node.core.quorum.file_arbitration import TagRecord
-from node.guest.qemu_saved_state import SavedStateHeader
 from node.state import vm_disk_store
+from node.vm.qemu.saved_state import SavedStateHeader
 from orchestrator.changes.backups import Backup, FlatBackup
 from orchestrator.driver.applied import AppliedLab
 from orchestrator.driver.ownership import OwningFile
@@ -36,7 +36,7 @@ from orchestrator.driver.state import Runtime
 from orchestrator.driver.stored import StoredProbes, UpOptions
 from orchestrator.switch.added_ports import AddedPorts
 from orchestrator.switch.assignments import Assignments
-from orchestrator.verdict.records import HistoryRecord
+from runs.verdict.records import HistoryRecord
 from runtime.security.authority import Roster
 from runtime.security.consent import ResourceGrant
 from runtime.security.credentials import Identity

@@ -30,7 +30,7 @@ from analysis.importer.export_file import SCRIPT
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 OWN: Final = (
-    "analysis", "examples", "model", "sim", "node/core", "san/core", "frontends/cli",
+    "analysis", "examples", "model", "runs", "sim", "node/core", "san/core", "frontends/cli",
     "orchestrator/driver/state_home.py", "orchestrator/safe_output.py", "orchestrator/waiting.py",
     "orchestrator/trust.py", "runtime/process/python_child.py",
 )  # fmt: skip

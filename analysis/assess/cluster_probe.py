@@ -119,8 +119,8 @@ class ClusterProbe:
 
 def _online_groups(machine: Machine) -> Iterator[str]:
     """Yield the names of the VMs that serve on a machine, and then those of its online roles."""
-    for name, vm in machine.guests.items():
-        if vm.guest.serves and not vm.guest.suspended:
+    for name, vm in machine.vms.items():
+        if vm.core.serves and not vm.core.suspended:
             yield name
     for name in sorted(machine.monitor.groups()):
         role = machine.core.replica.database.groups[name]

@@ -11,7 +11,7 @@ from typing import Final
 from orchestrator.driver import front_ends
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
-from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.operate.nested.drivers import LocalNestedDriver
 from runtime.process import logs, loop, ports, ready
 from runtime.process.process_table import start_time
 
@@ -29,7 +29,7 @@ def _is_up(lab: LabDir) -> bool:
 
 
 async def _serve(lab: LabDir, ready_fd: int | None) -> None:
-    driver, access = Local(lab) if lab.hosts is None else GuestLab(lab), ServerAccess()
+    driver, access = Local(lab) if lab.hosts is None else LocalNestedDriver(lab), ServerAccess()
 
     def announce(url: str) -> None:
         front_ends.register(lab, "api", os.getpid(), url=url, token=access.owner)

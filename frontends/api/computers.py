@@ -16,7 +16,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import find
 from model.lab.windows import local_drives
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.json_models import Doc
+from orchestrator.observe.documents.json_models import Doc
 
 
 class Computer(BaseModel):

@@ -26,12 +26,15 @@ from model.history.recorded import RecordedFact
 from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
-from orchestrator.observe import array_status, explanation, json_models, json_views, logs, records
-from orchestrator.observe.columns import Row
-from orchestrator.observe.inventory import NOUNS
-from orchestrator.observe.json_models import Doc
+from orchestrator.observe.documents import json_models, json_views
+from orchestrator.observe.documents.columns import Row
+from orchestrator.observe.documents.json_models import Doc
+from orchestrator.observe.events import logs, records
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.lab_health import lab_snapshot, lab_status
+from orchestrator.observe.tables import array_status
+from orchestrator.observe.tables.inventory import NOUNS
+from orchestrator.observe.why import explanation
+from orchestrator.operate.nested.lab_health import lab_snapshot, lab_status
 
 from . import computers, reference, run_routes, shutdowns, validation
 from .problems import MEDIA_TYPE, ProblemDetails

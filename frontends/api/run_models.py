@@ -8,7 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from frontends.api.live.runs import MAX_RUN_S
 from model.scenario.criteria import WATCH_DOWNTIME_S
-from orchestrator.observe.json_models import Doc
+from orchestrator.observe.documents.json_models import Doc
 
 Seconds = Annotated[float, Field(gt=0, le=MAX_RUN_S)]
 MaxRecovery = Annotated[

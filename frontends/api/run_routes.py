@@ -130,7 +130,7 @@ def _add_result_routes(api: APIRouter, monitor: LabMonitor) -> None:
             TIMEOUT: The lab did not become healthy, so the run did not begin.
             INCONCLUSIVE: The run was cancelled, or its lab has stopped.
         """
-        from orchestrator.verdict.report import report_text, verdict_document
+        from runs.verdict.report import report_text, verdict_document
 
         run = monitor.runs.find(run_id)
         if run.state != "ended":

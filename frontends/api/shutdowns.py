@@ -18,8 +18,8 @@ from frontends.api.windows.differences.actions import reporting
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.json_models import Doc
-from orchestrator.operate import faults
+from orchestrator.observe.documents.json_models import Doc
+from orchestrator.operate.faults import injection
 from runtime.process import logs
 
 MAX_DELAY_S: Final = 315_360_000
@@ -68,7 +68,7 @@ async def _shut_down_later(lab: LiveLab, name: str, request: ShutdownRequest) ->
             await asyncio.sleep(_THAW_POLL_S)
         since_us, _ = lab.shutdowns.pop(name)  # from now on it cannot be aborted
         if await _stayed_on(lab, name, since_us):
-            await (faults.restart if request.restart else faults.shutdown)(lab.observer, name)
+            await (injection.restart if request.restart else injection.shutdown)(lab.observer, name)
     except Failure as error:
         lab.shutdowns.pop(name, None)
         logs.get().error("a scheduled shutdown failed", node=name, reason=error.text)

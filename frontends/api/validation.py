@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from frontends.api.live.monitor import LabMonitor
 from model.errors import find
-from orchestrator.observe.json_models import Doc
+from orchestrator.observe.documents.json_models import Doc
 
 
 class ValidationRequest(BaseModel):

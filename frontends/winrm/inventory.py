@@ -15,7 +15,7 @@ from runtime.process.ports import LOOPBACK
 from .files import USER, Endpoints, WinrmFiles
 
 if TYPE_CHECKING:
-    from orchestrator.observe.json_views import Json
+    from orchestrator.observe.documents.json_views import Json
 
 GROUP: Final = "hyperv"
 

@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from model.cluster.properties import WINDOWS_NAMES
 from model.formats.toml_reader import Report, Table, parse_toml
-from model.lab.guest_clusters import GuestTable, HostTable
+from model.lab.guest_clusters import HostTable, NestedTable
 from model.lab.schema import LAB_KEYS
 from model.values import Value
 
@@ -140,7 +140,7 @@ class KeyLines:
         table: Table | None = self._top
         if key[0] != HOSTS:
             source = self._tables((), self._top, "guest_cluster").get(key[0])
-            table = None if source is None else GuestTable(source, self._version.lab)
+            table = None if source is None else NestedTable(source, self._version.lab)
         at = 1
         while table is not None and at < len(key) - 1:
             name = key[at]
@@ -170,5 +170,5 @@ class KeyLines:
 
 
 def _single(parent: Table, name: str) -> Table | None:
-    is_written = name in parent or (name == "cluster" and isinstance(parent, GuestTable))
+    is_written = name in parent or (name == "cluster" and isinstance(parent, NestedTable))
     return parent.table(name) if is_written else None

@@ -2,7 +2,7 @@
 
 The ids come from "Failover Clustering system log events" on Microsoft Learn, and from the providers' message tables,
 which prevail where they differ. The summaries are our own. `FactKind.event_id` maps facts to events, and
-`orchestrator/observe/routine_events.py` adds the events of normal operation.
+`orchestrator/observe/events/routine_events.py` adds the events of normal operation.
 """
 
 from __future__ import annotations

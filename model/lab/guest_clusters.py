@@ -43,7 +43,7 @@ class HostTable(Table):
         return found
 
 
-class GuestTable(Table):
+class NestedTable(Table):
     """One [[guest_cluster]] table, presented in the layout of a whole lab file."""
 
     def __init__(self, source: Table, hosts: Lab) -> None:
@@ -88,7 +88,7 @@ def _as_member(node: Table) -> Table:
 def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
     """Read the host cluster and each guest cluster with `read`, check them against each other, and combine them."""
     hosts = with_address_networks(top, read(top))
-    tables = [GuestTable(table, hosts) for table in top.tables("guest_cluster")]
+    tables = [NestedTable(table, hosts) for table in top.tables("guest_cluster")]
     guests = [with_address_networks(table, on_networks_of(hosts, read(table))) for table in tables]
     ports: dict[int, str] = {}
     for table, level in ((top, hosts), *zip(tables, guests, strict=True)):
@@ -148,7 +148,7 @@ def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
         users.setdefault(port, user)
 
 
-def _check_names(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]) -> None:
+def _check_names(tables: Sequence[NestedTable], hosts: Lab, guests: Sequence[Lab]) -> None:
     """Check that names are unique across all clusters, because clusters and initiators are looked up by name."""
     clusters = {hosts.name.lower(): "the host cluster"}
     host_names = {node.name.lower() for node in hosts.nodes if node.name}
@@ -167,7 +167,7 @@ def _check_names(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]
                 table.find("node", "name", node.name).error("name", f"a host is already named {node.name!r}", remedy)
 
 
-def _check_disks(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]) -> None:
+def _check_disks(tables: Sequence[NestedTable], hosts: Lab, guests: Sequence[Lab]) -> None:
     """Check that each LUN belongs to only one cluster. Two clusters that shared a LUN would fence each other."""
     owners = {lun.id: "the hosts" for lun in hosts.luns}
     sizes = {lun.id: lun.size_bytes for lun in hosts.luns}
@@ -192,7 +192,7 @@ def _check_disks(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]
                 table.find("node", "name", vm.name).error(key, text, "use at least 16 MiB for the node's stored state")
 
 
-def _check_paths(table: GuestTable, guest: Lab) -> None:
+def _check_paths(table: NestedTable, guest: Lab) -> None:
     """Check that the guest cluster uses only storage that VMs can reach in its version of Windows Server."""
     for node in table.source.tables("node"):
         name, value = node.values.get("name"), node.values.get("transport")

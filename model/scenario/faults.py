@@ -2,7 +2,7 @@
 
 A fault is defined like an operation (see `model.operations.definition`), but it is done to the cluster, not by it. Its
 scenario step and reference come from the definition. If it has a `SPEC`, so do its `hvc` command, API route and client
-method. `sim.faults.injector` handles it in the simulator, and `orchestrator.operate.faults` in running labs.
+method. `sim.faults.injector` handles it in the simulator, and `orchestrator.operate.faults.injection` in running labs.
 
 In a step, a node is identified by name ("HyperV-1") or by role: "owner of D1", "leader", "a follower" or "holder of the
 witness". `fault_domains` describes the faults of sites and racks.

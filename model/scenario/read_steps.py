@@ -28,8 +28,8 @@ from .fault_domains import RACK, SITE, DomainFault, domains, is_domain
 from .fault_fields import A_FOLLOWER, HOLDER, OTHER_SIDE, OWNER_OF, ROLE_TARGETS, StepTarget
 from .faults import FILE_WITNESS_FAULTS, CutLinks, DegradeLinks, Fault, HealLinks, HideLun, PartitionNodes
 from .guest_aims import AIMS
-from .guest_cluster import GUEST_ACTIONS, names_guest
 from .link_changes import require_links, selected_links
+from .nested import GUEST_ACTIONS, names_guest
 from .scenario import ANY_REPLY, MIGRATIONS, NO_WITNESS, OK, Expectation, ScenarioStep
 
 MAX_STEPS: Final = 10_000

@@ -1,6 +1,6 @@
 """Defines when a VM or role is served: a client's request that needs its disk completes in time.
 
-That request is the *client check*. It travels as any client's request does, and `node.core.guest.disk_check` answers
+That request is the *client check*. It travels as any client's request does, and `node.core.vm.disk_check` answers
 it. A back end only sends it and collects the errors: `orchestrator.observe.client_check` for a running lab, and
 `sim.world.vm.Clients` in the simulator. Health, waits, scenarios, the API and the metrics all ask `why_unserved`.
 """

@@ -1,6 +1,6 @@
 """Persistent damage inside a VM. The damage is stored on the VM's disk, so it survives restarts and failovers.
 
-Every journal record carries the damage flags. For faults that a restart repairs, see `node/core/guest/health.py`.
+Every journal record carries the damage flags. For faults that a restart repairs, see `node/core/vm/health.py`.
 """
 
 from __future__ import annotations

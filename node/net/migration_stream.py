@@ -24,8 +24,8 @@ from model.links.table import Hop, LinkKind, call_hops, way_back
 from model.vms.real_machine import RealMachine
 from node.core.interface.effects import SendMemory
 from node.core.interface.routes import NO_MIGRATION_NETWORK
-from node.guest.qemu_drives import SLOTS, PluggedDrive, QemuError
-from node.guest.qemu_migration import Arrivals, Departure
+from node.vm.qemu.drives import SLOTS, PluggedDrive, QemuError
+from node.vm.qemu.migration import Arrivals, Departure
 from runtime.rpc import channels, guard
 from runtime.security.access import node_server_name
 

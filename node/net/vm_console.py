@@ -13,8 +13,8 @@ import grpc.aio
 from hvcluster.v1 import console_pb2, console_pb2_grpc
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import FencingToken
-from node.guest.guest_commands import AgentError
-from node.guest.qemu import QemuProgram
+from node.vm.qemu.guest_commands import AgentError
+from node.vm.qemu.process import QemuProgram
 from runtime.process import console_log
 
 SERVICE: Final = console_pb2.DESCRIPTOR.services_by_name["VmConsole"].full_name

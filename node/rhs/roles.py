@@ -13,7 +13,7 @@ from model.cluster.resources import SERVICES, EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import FencingToken, LunId
 from node.array.disk_export import DiskExporter
 from node.core.interface.effects import CallResource
-from node.guest.interface import VmEnvironment
+from node.vm.interface import VmEnvironment
 from runtime.process.logs import Logger
 
 from .monitor import Died, Monitor, OnReply

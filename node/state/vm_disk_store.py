@@ -1,4 +1,4 @@
-"""Stores a guest node's saved state in the sectors of its VM's disk (`node.guest.program_disks`).
+"""Stores a guest node's saved state in the sectors of its VM's disk (`node.vm.program_disks`).
 
 Once `save` returns, the next `load` finds the data, on whichever host the VM then runs. A fenced VM cannot save,
 because the array rejects its writes. A save waits for the disk as long as the VM does.

@@ -33,12 +33,13 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.obstacles import idle_guest_nodes
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import lun_masks, luns
 from orchestrator.operate.done import Progress
-from orchestrator.operate.guest_lab import guest_labs
-from orchestrator.operate.lab_health import for_guest_cluster
-from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_name
+from orchestrator.operate.faults import lun_masks
+from orchestrator.operate.nested.drivers import nested_drivers
+from orchestrator.operate.nested.lab_health import for_guest_cluster
 from orchestrator.operate.operations import perform
+from orchestrator.operate.storage import luns
+from orchestrator.operate.vms.new_real_vm import prepare_machine, require_free_host_name
 
 from . import leader
 from .cluster_plan import ClusterPlan, begin, clusters_of, plan_cluster, touched_keys
@@ -92,7 +93,7 @@ def _describe(cluster: str, step: Step) -> str:
 
 
 def _drivers(driver: Driver) -> dict[str, Driver]:
-    return {HOSTS: driver} | {guests.initial_definition.name: guests for guests in guest_labs(driver)}
+    return {HOSTS: driver} | {guests.initial_definition.name: guests for guests in nested_drivers(driver)}
 
 
 async def plan_lab(

@@ -21,8 +21,8 @@ from model.status.configuration import ClusterConfiguration
 from model.vms.vm_settings import HARD_DRIVE
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.guest_lab import guest_labs
-from orchestrator.operate.lab_health import for_guest_cluster
+from orchestrator.operate.nested.drivers import nested_drivers
+from orchestrator.operate.nested.lab_health import for_guest_cluster
 
 from . import leader, settings
 from .cluster_edit import ClusterEdit
@@ -38,7 +38,7 @@ async def notes_on(driver: Driver, lab: Lab) -> list[str]:
     """Return the notes about a running lab and its guest clusters, whose file was applied as `lab`. Raises Failure."""
     notes = await _notes_on_cluster(driver, lab)
     described = {guests.name: guests for guests in lab.guests}
-    for guests in guest_labs(driver):
+    for guests in nested_drivers(driver):
         name = guests.initial_definition.name
         found = await _notes_on_cluster(guests, described[name])
         notes += [f"in {name}: {for_guest_cluster(note, guests)}" for note in found]

@@ -22,15 +22,15 @@ from model.scenario.scenario import OK
 from model.status import health
 from model.values import replace
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.links import bypass_warnings
+from orchestrator.operate.faults.links import bypass_warnings
 from orchestrator.operate.requests import OutgoingRequest
 from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.requests import reply_to
-from orchestrator.verdict.failovers import FailoverEnding
-from orchestrator.verdict.records import ClientKind, RecoveryEnded
+from runs.verdict.failovers import FailoverEnding
+from runs.verdict.records import ClientKind, RecoveryEnded
 
 from .attacks import Attack, AttackRound, aimed_at_vms
 from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S

@@ -25,7 +25,7 @@ from model.scenario.fault_domains import domains, has_array, has_witness
 from model.status.cluster_view import ClusterView
 from model.values import replace
 from orchestrator.recording.conditions import ends_quorum, impact_of_losing
-from orchestrator.verdict.records import FaultImpact
+from runs.verdict.records import FaultImpact
 
 KINDS: Final = {
     "kill": "kill a host",

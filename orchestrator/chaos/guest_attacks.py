@@ -9,7 +9,7 @@ from typing import Final
 from model.scenario import faults
 from model.scenario.guest_aims import AIMS, ALL, LEADER, MINORITY, minority_size
 from model.scenario.link_changes import HEAL_GUESTS
-from orchestrator.verdict.records import FaultImpact
+from runs.verdict.records import FaultImpact
 
 from .attacks import Attack, AttackRound
 

@@ -12,11 +12,11 @@ from typing import Final
 from model.formats.html_page import report_templates
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
-from orchestrator.verdict.gaps import ClientStats
-from orchestrator.verdict.judge import RunVerdict
-from orchestrator.verdict.records import ClientKind, HistoryRecord, RequestEnded, RequestOutcome
-from orchestrator.verdict.report import context_lines
-from orchestrator.verdict.timeline import RunTimeline
+from runs.verdict.gaps import ClientStats
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import ClientKind, HistoryRecord, RequestEnded, RequestOutcome
+from runs.verdict.report import context_lines
+from runs.verdict.timeline import RunTimeline
 
 from .attacks import KINDS
 

@@ -27,7 +27,7 @@ from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.guest_faults import floating_holder, without_application
+from orchestrator.operate.faults.vm_faults import floating_holder, without_application
 from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
@@ -35,11 +35,11 @@ from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
-from orchestrator.verdict.application import FAILS_OVER
-from orchestrator.verdict.availability import ACCOUNTED
-from orchestrator.verdict.judge import RunVerdict
-from orchestrator.verdict.records import FaultsPlanned
-from orchestrator.verdict.writes import NO_LOSS
+from runs.verdict.application import FAILS_OVER
+from runs.verdict.availability import ACCOUNTED
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import FaultsPlanned
+from runs.verdict.writes import NO_LOSS
 
 from . import thresholds
 from .attacker import Attacker

@@ -13,10 +13,10 @@ from typing import Final
 import aiohttp
 
 from orchestrator.driver.driver import Address
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.gaps import ClientStats
-from orchestrator.verdict.history import HistoryFile
-from orchestrator.verdict.writes import ReadBackResult, compare_writes
+from runs.verdict import records as rec
+from runs.verdict.gaps import ClientStats
+from runs.verdict.history import HistoryFile
+from runs.verdict.writes import ReadBackResult, compare_writes
 
 from .services import NO_REPLY, JournalClient, JournalReader, RequestRefused, ServiceClient, WritingClient, error_text
 from .write_budget import TEMPORARY_DISK, WriteBudget

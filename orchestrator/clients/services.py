@@ -13,7 +13,7 @@ import aiohttp
 from aiohttp import ClientResponse, ClientSession
 
 from model.cluster.resources import HEALTH_PATH
-from orchestrator.verdict.records import ClientKind, StoredValue
+from runs.verdict.records import ClientKind, StoredValue
 
 DESCRIPTION: Final = "?check=no"
 """The request for a built-in VM's description that also works while its disk is full or slow."""

@@ -128,8 +128,8 @@ async def run(name: str, home: Path, *, connection_loss: bool, verbose: bool) ->
     `verbose` adds the cluster log and all details, and draws the topology whenever it has changed.
     Raises Failure if an error occurs before any check has failed.
     """
-    from orchestrator.observe.story_narrator import StoryNarrator
-    from orchestrator.observe.terminal_narrator import TerminalNarrator
+    from orchestrator.observe.narration.story_narrator import StoryNarrator
+    from orchestrator.observe.narration.terminal_narrator import TerminalNarrator
 
     from . import lab_files, topology
     from .outcomes import table

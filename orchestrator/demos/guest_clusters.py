@@ -11,7 +11,7 @@ from model.cluster.vocabulary import US_PER_S, GroupState
 from model.errors import Failure
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessState
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
 
 from .outcomes import FaultOutcome
@@ -134,7 +134,7 @@ async def crash_guest(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
             f"{lost.name}, and {ROLE} does not fail back."
         ),
     )
-    recovery = await stage.inject(ROLE, lambda: faults.kill(driver, lost.name))
+    recovery = await stage.inject(ROLE, lambda: injection.kill(driver, lost.name))
     if recovery is None:
         return
     _check_failed_over(stage, recovery, lost.name)
@@ -158,7 +158,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         f"`hvc kill {host}` simulates a power failure. This also stops the VM {vm}, which runs {ROLE}.",
         f"The other VM detects the failure {_guest_detection(stage)} and takes over {ROLE}. {then}.",
     )
-    recovery = await stage.inject(ROLE, lambda: faults.kill(stage.hosts.driver, host))
+    recovery = await stage.inject(ROLE, lambda: injection.kill(stage.hosts.driver, host))
     if recovery is None:
         return
     _check_failed_over(stage, recovery, vm)
@@ -203,7 +203,7 @@ async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         f"{then}, so each host runs one guest node again. {ROLE} stays in {owner.name}.",
     )
     stage.narrator.reset_clock()
-    stage.narrator.action((await faults.start(stage.hosts.driver, host.name)).text)
+    stage.narrator.action((await injection.start(stage.hosts.driver, host.name)).text)
     if not _is_pinned(vm):
         try:
             await stage.hosts.until_healthy(HEALTHY_S)
@@ -237,7 +237,7 @@ class OnlyHost:
         )
         self._fencing_token = (await stage.owner(ROLE)).fencing_token
         async with stage.narrating() as self._died_us:
-            narrator.action((await faults.kill(stage.hosts.driver, host)).text)
+            narrator.action((await injection.kill(stage.hosts.driver, host)).text)
             await stage.probe.until(lambda: bool(seen.error), OUTAGE_S)  # a reply may still be in flight
             replies = seen.successes
             await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, OUTAGE_S)
@@ -258,7 +258,7 @@ class OnlyHost:
             f"The VMs boot and form their cluster again. {ROLE} comes back with all its data.",
         )
         async with stage.narrating():
-            stage.narrator.action((await faults.start(stage.hosts.driver, host)).text)
+            stage.narrator.action((await injection.start(stage.hosts.driver, host)).text)
             recovery = await stage.await_recovery(ROLE, self._fencing_token, self._died_us)
         if recovery is None:
             return

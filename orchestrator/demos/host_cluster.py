@@ -16,9 +16,9 @@ from model.values import replace
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.clients.stale_clients import LateWriter
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.array_status import accepted, conflicts, journal_line, writes
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.observe.tables.array_status import accepted, conflicts, journal_line, writes
+from orchestrator.operate.faults import injection
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import Owner, Recovery, Stage, owner_in
@@ -99,7 +99,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
             f"them takes over the disk and boots {VM}. The client reconnects to the same address."
         ),
     )
-    recovery = await stage.inject(VM, lambda: faults.kill(stage.hosts.driver, lost.name))
+    recovery = await stage.inject(VM, lambda: injection.kill(stage.hosts.driver, lost.name))
     if recovery is None:
         return
     successor = recovery.owner
@@ -165,7 +165,7 @@ async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     )
     narrator.reset_clock()
     with narrator.details():
-        narrator.action((await faults.start(stage.hosts.driver, dead.name)).text)
+        narrator.action((await injection.start(stage.hosts.driver, dead.name)).text)
     try:
         after = await stage.hosts.until_healthy(REJOIN_S)
     except Failure as error:
@@ -222,9 +222,9 @@ async def _freeze_once(stage: Stage) -> int | None:
     async with LateWriter(guest) as late:
         await late.warm()
         with narrator.details():
-            recovery = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
+            recovery = await stage.inject(VM, lambda: injection.freeze(driver, lost.name))
         if recovery is None:
-            await faults.thaw(driver, lost.name)
+            await injection.thaw(driver, lost.name)
             return None
         successor = recovery.owner
         downtime = f"the client got no reply for {recovery.gap.seconds * 1000:.0f} ms"
@@ -235,7 +235,7 @@ async def _freeze_once(stage: Stage) -> int | None:
         narrator.note(f"{lost.name} now wakes up, unaware of the failover, and an old client sends it more writes.")
         with narrator.details():
             async with stage.narrating():
-                narrator.action((await faults.thaw(driver, lost.name)).text)
+                narrator.action((await injection.thaw(driver, lost.name)).text)
                 with contextlib.suppress(Failure):
                     await stage.hosts.until_healthy(REJOIN_S)
         acknowledged = await late.acknowledged()

@@ -9,7 +9,7 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from orchestrator.disks import exports, restores
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import TAKEOVER_S, Stage
@@ -109,7 +109,7 @@ class BrokenVm:
             ),
         )
         async with stage.narrating() as self._fault_us:
-            narrator.action((await faults.break_vm(stage.hosts, vm, self._how)).text)
+            narrator.action((await injection.break_vm(stage.hosts, vm, self._how)).text)
             given_up = await stage.recorded(FactKind.GROUP_FAILED, vm, self._fault_us, TAKEOVER_S)
         narrator.check(bool(given_up), f"the cluster gave up on {vm}", f"{vm} did not fail in {TAKEOVER_S:g} s")
         starts = [entry.node for entry in await stage.recorded(FactKind.VM_STARTING, vm, self._fault_us)]
@@ -165,7 +165,7 @@ async def corrupt_guest(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
             "which has its own system disk."
         ),
     )
-    recovery = await stage.inject(ROLE, lambda: faults.break_vm(stage.hosts, vm, SYSTEM))
+    recovery = await stage.inject(ROLE, lambda: injection.break_vm(stage.hosts, vm, SYSTEM))
     if recovery is None:
         return
     successor = recovery.owner.name

@@ -10,9 +10,10 @@ from model import operations as op
 from model.cluster.vocabulary import NodeState, ServiceState
 from model.history.facts import FactKind
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, rolling_update
 from orchestrator.operate.done import OperationResult
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
+from orchestrator.operate.procedures import rolling_update
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import HEALTHY_S, TAKEOVER_S, Stage
@@ -89,8 +90,8 @@ async def restart(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         return rejoined and any(row.name == HOST and row.state is NodeState.PAUSED for row in rows)
 
     async with stage.narrating():
-        stage.narrator.action((await faults.stop(stage.hosts, HOST)).text)
-        stage.narrator.action((await faults.start(stage.hosts.driver, HOST)).text)
+        stage.narrator.action((await injection.stop(stage.hosts, HOST)).text)
+        stage.narrator.action((await injection.start(stage.hosts.driver, HOST)).text)
         await stage.hosts.until(paused, f"{HOST} to rejoin in the Paused state", HEALTHY_S)
     stage.narrator.note(f"{HOST} has rejoined and is still paused.")
     stage.narrator.check(await stage.owner(VM) == before, f"{VM} was not affected", f"{VM} was restarted or moved")

@@ -10,7 +10,7 @@ from model import operations as op
 from model.values import replace
 from orchestrator.clients.postgres import Writer
 from orchestrator.images.postgres import PORT
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
 
 from .outcomes import NO_CLUSTER, FaultOutcome
@@ -60,13 +60,13 @@ class _Demo:
         )
         began = time.monotonic()
         async with stage.narrating():
-            narrator.action((await faults.kill(stage.hosts.driver, before.name)).text)
+            narrator.action((await injection.kill(stage.hosts.driver, before.name)).text)
             after = owner_in(await stage.hosts.until_online_after(VM, before.fencing_token, TAKEOVER_S), VM)
             await self._client.commits(COMMITS)
         gap_s = self._client.longest_gap_s(began)
         narrator.note(f"{VM} runs on {after.name}. The client waited {gap_s:.1f} s for its next commit.")
         stage.outcomes.append(FaultOutcome(f"{before.name} dies", VM, f"restarts {VM}", NO_CLUSTER, gap_s))
-        narrator.note((await faults.start(stage.hosts.driver, before.name)).text)
+        narrator.note((await injection.start(stage.hosts.driver, before.name)).text)
         await stage.hosts.until_healthy(HEALTHY_S)
 
     async def migrate(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:

@@ -10,9 +10,9 @@ from model.cluster.vocabulary import NodeId
 from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.array_status import accepted, writes
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.observe.tables.array_status import accepted, writes
+from orchestrator.operate.faults import injection
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import HEALTHY_S, TAKEOVER_S, Stage, owner_in
@@ -98,7 +98,7 @@ async def kill_idle_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]
         return not any(row.id == idle.id and row.dynamic_weight for row in best.nodes)
 
     async with stage.narrating():
-        stage.narrator.action((await faults.kill(stage.hosts.driver, idle.name)).text)
+        stage.narrator.action((await injection.kill(stage.hosts.driver, idle.name)).text)
         after = await stage.hosts.until(adjusted, "the witness to get a vote", TAKEOVER_S)
     stage.narrator.note(_votes(after))
     stage.narrator.check(owner_in(after, VM) == before, f"{VM} was not interrupted", f"{VM} was restarted")
@@ -112,7 +112,7 @@ async def kill_owner(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         f"`hvc kill {lost.name}` powers off the host of {VM}. Only one of the three hosts is left.",
         f"The last host and the witness are two of three votes. The cluster keeps quorum and restarts {VM}.",
     )
-    recovery = await stage.inject(VM, lambda: faults.kill(stage.hosts.driver, lost.name))
+    recovery = await stage.inject(VM, lambda: injection.kill(stage.hosts.driver, lost.name))
     if recovery is None:
         return
     stage.narrator.note(_votes(await stage.hosts.snapshot(retry=True)))
@@ -136,7 +136,7 @@ async def kill_witness(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         return NodeId(last.node) in snapshot.replies and not snapshot.quorum and not snapshot.running(NodeId(last.node))
 
     async with stage.narrating() as fault_us:
-        stage.narrator.action((await faults.kill(stage.hosts.driver, "witness")).text)
+        stage.narrator.action((await injection.kill(stage.hosts.driver, "witness")).text)
         await stage.hosts.until(stopped, f"{last.name} to lose quorum and stop {VM}", TAKEOVER_S)
     await _check_quorum_lost(stage, {last.name}, fault_us)
     stage.narrator.note(f"{VM} is off, although its host and its disk work.")
@@ -167,10 +167,10 @@ async def restore_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         "gives up its vote.",
     )
     async with stage.narrating() as began_us:
-        stage.narrator.action((await faults.start(driver, "witness")).text)
+        stage.narrator.action((await injection.start(driver, "witness")).text)
         recovery = await stage.await_recovery(VM, 0, began_us)
         for name in dead:
-            stage.narrator.action((await faults.start(driver, name)).text)
+            stage.narrator.action((await injection.start(driver, name)).text)
         after = await _settled(stage)
     stage.narrator.note(_votes(after))
     if recovery is not None:
@@ -198,7 +198,7 @@ async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         f"Each site has two of five votes, so the witness decides. {before.node_name(before.best.leader)} in {winner} "
         f"holds it. {losers[0].site} loses quorum and turns {group.name} off, and {winner} restarts it.",
     )
-    recovery = await stage.inject(group.name, lambda: faults.cut(stage.hosts.driver, SITES[0], SITES[1:]))
+    recovery = await stage.inject(group.name, lambda: injection.cut(stage.hosts.driver, SITES[0], SITES[1:]))
     if recovery is None:
         return
     mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
@@ -239,7 +239,7 @@ async def heal_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         "change nothing without quorum.",
     )
     async with stage.narrating():
-        stage.narrator.action((await faults.heal(stage.hosts.driver, SITES[0], SITES[1:])).text)
+        stage.narrator.action((await injection.heal(stage.hosts.driver, SITES[0], SITES[1:])).text)
         after = await _settled(stage)
     stage.narrator.note(_votes(after))
     unchanged = [owner_in(after, name) for name in names] == before

@@ -25,18 +25,18 @@ from orchestrator.disks import images
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
-from orchestrator.observe.narrator import Narrator
+from orchestrator.observe.narration.narrator import Narrator
 from orchestrator.observe.observer import POLL_S, Observer
 from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
-from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.operate.nested.drivers import LocalNestedDriver
 from orchestrator.recording.group_clients import ClientChoice
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
-from orchestrator.verdict.check import PASSED
-from orchestrator.verdict.gaps import Gap
-from orchestrator.verdict.writers import check_writers
-from orchestrator.verdict.writes import ReadBackResult, check_writes
+from runs.verdict.check import PASSED
+from runs.verdict.gaps import Gap
+from runs.verdict.writers import check_writers
+from runs.verdict.writes import ReadBackResult, check_writes
 
 from . import topology
 from .outcomes import FaultOutcome
@@ -223,7 +223,7 @@ async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[
         real = {vm.name for vm in lab.real_vms}
         clients = {vm: address for vm, address in (await driver.addresses()).vms.items() if vm not in real}
         for guest in lab.guests[:1]:
-            guests = await stack.enter_async_context(Observer(GuestLab(directory.guest(guest.name))))
+            guests = await stack.enter_async_context(Observer(LocalNestedDriver(directory.guest(guest.name))))
             await guests.until_healthy(HEALTHY_S)
             clients |= (await guests.driver.addresses()).vms
         choice = ClientChoice(only=clients, earlier_records=EARLIER_RECORDS)

@@ -18,7 +18,7 @@ from rich.text import Text
 from model.cluster.definition import Role, initiator_name
 from model.cluster.vocabulary import NodeId, ServiceState
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.json_views import lun_use
+from orchestrator.observe.documents.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
 
 

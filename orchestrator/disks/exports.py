@@ -27,10 +27,10 @@ from orchestrator.images.formats import TO_FIXED, TO_RAW, detect, output_options
 from orchestrator.images.vhd_file import new
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.checkpoints import lookup
 from orchestrator.operate.requests import send
-from orchestrator.operate.vm import is_off, state
-from orchestrator.operate.vm_disk import DiskChoice, VmDisk, choose_disks
+from orchestrator.operate.storage.checkpoints import lookup
+from orchestrator.operate.storage.vm_disk import DiskChoice, VmDisk, choose_disks
+from orchestrator.operate.vms.vm import is_off, state
 from orchestrator.waiting import waiting_for
 from runtime.process.lun_file import LOCK_FILE
 

@@ -18,7 +18,7 @@ from orchestrator.operate.done import no_progress
 from orchestrator.operate.following import send_and_follow
 from orchestrator.operate.requests import send
 from orchestrator.operate.steps import Caller
-from orchestrator.operate.vm_disk import DiskChoice, VmDisk, locate_disks
+from orchestrator.operate.storage.vm_disk import DiskChoice, VmDisk, locate_disks
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,10 +30,10 @@ from orchestrator.images.bootable import iso_blocks, plan_boot
 from orchestrator.images.disk_sizes import disk_blocks
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.done import OperationResult, Progress, no_progress
-from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_name
 from orchestrator.operate.operations import perform
 from orchestrator.operate.requests import send
-from orchestrator.operate.vm_disk import VmDisk, choose_disks, find_vm, locate_disks, session
+from orchestrator.operate.storage.vm_disk import VmDisk, choose_disks, find_vm, locate_disks, session
+from orchestrator.operate.vms.new_real_vm import prepare_machine, require_free_host_name
 from orchestrator.waiting import together
 from runtime.process import qemu
 

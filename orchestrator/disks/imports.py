@@ -46,10 +46,10 @@ from orchestrator.driver.initiator import ArraySession
 from orchestrator.images.vhd_file import OpenVhd, opened
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import luns
-from orchestrator.operate.guest_quorum import require_quorum_without
-from orchestrator.operate.lun_blocks import CHUNK_BLOCKS, next_mapped, read_blocks
-from orchestrator.operate.vm_disk import VmDisk, choose_disks, session
+from orchestrator.operate.nested.disk_replacement import require_quorum_without
+from orchestrator.operate.storage import luns
+from orchestrator.operate.storage.lun_blocks import CHUNK_BLOCKS, next_mapped, read_blocks
+from orchestrator.operate.storage.vm_disk import VmDisk, choose_disks, session
 from orchestrator.waiting import waiting_for
 
 from .holds import confirm, holding

@@ -7,7 +7,7 @@ from model.errors import Exit, Failure
 from model.storage.journal import JOURNAL_LBA, JournalBroken, Record, TailFound, TailSearch, capacity, decode, genesis
 from orchestrator.images.vhd_file import OpenVhd
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.vm_disk import DiskChoice, choose_disks, locate_disks
+from orchestrator.operate.storage.vm_disk import DiskChoice, choose_disks, locate_disks
 
 from .stored_disk import reading
 

@@ -15,11 +15,11 @@ from model.storage.catalog_format import read_lun
 from model.storage.disk_format import base_footer
 from model.storage.location import initial_tree
 from orchestrator.driver.initiator import ArraySession
-from orchestrator.observe import array_status
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.lun_blocks import ArrayLun
-from orchestrator.operate.vm_disk import session
+from orchestrator.observe.tables import array_status
+from orchestrator.operate.storage.lun_blocks import ArrayLun
+from orchestrator.operate.storage.vm_disk import session
 
 from .stored_disk import DiskReader, read_footer
 

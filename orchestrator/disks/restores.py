@@ -24,11 +24,11 @@ from orchestrator.clients.probe import Probe
 from orchestrator.images.bootable import plan_boot
 from orchestrator.images.vhd_file import OpenVhd
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.checkpoints import require_no_checkpoints
-from orchestrator.operate.guest_quorum import require_quorum_without
+from orchestrator.operate.nested.disk_replacement import require_quorum_without
 from orchestrator.operate.requests import send
-from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import DiskChoice, VmDisk, find_vm, session
+from orchestrator.operate.storage.checkpoints import require_no_checkpoints
+from orchestrator.operate.storage.vm_disk import DiskChoice, VmDisk, find_vm, session
+from orchestrator.operate.vms.vm import state
 
 from . import imports
 from .exports import files_for

@@ -20,7 +20,7 @@ from model.storage.disk_format import base_footer
 from model.storage.layers import LayerTree, sectors_on_own_lun
 from model.storage.location import initial_tree
 from model.values import replace
-from orchestrator.operate.lun_blocks import BlockSource
+from orchestrator.operate.storage.lun_blocks import BlockSource
 from runtime.process.lun_file import LOCK_FILE, LunFile
 
 from .stored_disk import DiskReader

@@ -14,8 +14,8 @@ from model.storage.disk_format import base_footer, newest_slot, read_sectors
 from model.storage.layers import HEADER_BLOCKS, NO_CHECKPOINT, Layer, LayerTree
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.lun_blocks import CHUNK_BLOCKS, ArrayLun, BlockSource, read_blocks
-from orchestrator.operate.vm_disk import VmDisk, session
+from orchestrator.operate.storage.lun_blocks import CHUNK_BLOCKS, ArrayLun, BlockSource, read_blocks
+from orchestrator.operate.storage.vm_disk import VmDisk, session
 
 
 @dataclass(frozen=True, slots=True)

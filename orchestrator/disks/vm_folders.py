@@ -18,12 +18,12 @@ from model.vms import configuration
 from model.vms.configuration import CONFIGURATION_FOLDER, DISK_FOLDER, VmConfiguration
 from model.vms.registration import OTHER_NAME_REMEDY
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import layout
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.operations import perform
-from orchestrator.operate.register_vm import access_of_vm, free_name, register
-from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import DiskChoice, choose_disks, find_vm
+from orchestrator.operate.procedures.register_vm import access_of_vm, free_name, register
+from orchestrator.operate.storage import layout
+from orchestrator.operate.storage.vm_disk import DiskChoice, choose_disks, find_vm
+from orchestrator.operate.vms.vm import state
 from orchestrator.trust import HostAccess, TrustRequest, remember, request_of, require
 from runtime.process import durable_files
 

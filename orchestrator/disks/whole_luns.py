@@ -29,13 +29,13 @@ from model.storage.scsi import (
 from model.storage.signatures import label_of_copy
 from model.values import replace
 from orchestrator.driver.initiator import ArraySession
-from orchestrator.observe import array_status
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import luns
+from orchestrator.observe.tables import array_status
 from orchestrator.operate.done import OperationResult
-from orchestrator.operate.lun_blocks import ArrayLun, next_mapped
-from orchestrator.operate.vm_disk import session
+from orchestrator.operate.storage import luns
+from orchestrator.operate.storage.lun_blocks import ArrayLun, next_mapped
+from orchestrator.operate.storage.vm_disk import session
 from runtime.process.lun_file import LunFile, segments
 
 from .exports import require_free

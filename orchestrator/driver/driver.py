@@ -1,7 +1,7 @@
 """The `Driver` interface: find a lab's processes, start and stop them, and inject faults.
 
 It is implemented by `local` (processes on this machine), `compose` and `in_container` (containers), and
-`orchestrator.operate.guest_lab` (guest clusters), so the same commands work for all of them.
+`orchestrator.operate.nested.drivers` (guest clusters), so the same commands work for all of them.
 """
 
 from __future__ import annotations

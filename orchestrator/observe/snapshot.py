@@ -43,11 +43,11 @@ class Snapshot(ClusterView):
     is_complete: bool = True
     """False if `definition` may lack VMs, roles and disks; see `known_layout`."""
     guest_problems: tuple[health.HealthProblem, ...] = ()
-    """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
+    """Set by `orchestrator.operate.nested.lab_health`, because an `Observer` sees only one cluster."""
     guests: tuple[Snapshot, ...] = ()
     """The guest clusters, which are set together with `guest_problems`."""
     unused_data: tuple[str, ...] = ()
-    """The remarks about `unread_luns`. Set by `orchestrator.operate.unused_data`, which has to read those LUNs."""
+    """The remarks about `unread_luns`. Set by `orchestrator.operate.storage.unused_data`, which reads them."""
 
     @property
     def silent(self) -> frozenset[str]:

@@ -17,9 +17,8 @@ from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
 from orchestrator.launch.grants import copy_grants
 from orchestrator.observe.observer import Observer
+from orchestrator.operate.nested.drivers import LocalNestedDriver
 from runtime.security import consent
-
-from .guest_lab import GuestLab
 
 
 async def allow_operation(observer: Observer, operation: op.ResourceEdit) -> None:
@@ -36,14 +35,14 @@ async def allow_resources(driver: Driver, resources: Iterable[ResourceDefinition
     trust.remembered_since_ns()  # otherwise that time could be later than this consent
     hosts = driver.hosts or driver
     try:
-        if isinstance(driver, Local | GuestLab):
+        if isinstance(driver, Local | LocalNestedDriver):
             consent.grant(driver.directory.definition.parent, needing, sees_scripts=True)
         elif isinstance(hosts, Compose) and compose_credentials.inside() is None:
             await asyncio.to_thread(_grant_in_project, hosts.project, needing)
         else:
             consent.grant(project_record.DEFINITION.parent, needing, sees_scripts=False)
     except OSError as error:
-        remedy = "" if isinstance(driver, Local | GuestLab) else "run the command outside the containers"
+        remedy = "" if isinstance(driver, Local | LocalNestedDriver) else "run the command outside the containers"
         raise Failure(Exit.REFUSED, f"the consent cannot be stored: {error}", remedy) from None
 
 

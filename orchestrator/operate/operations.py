@@ -8,9 +8,11 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.in_container import InContainer
 from orchestrator.observe.observer import Observer
 
-from . import checkpoints, groups, layout, lifetime, nodes, quorum, storage_migration, volumes  # noqa: F401  they register steps
+from .cluster import lifetime, nodes, quorum  # noqa: F401  they register steps
 from .done import OperationResult, Progress, no_progress
 from .steps import Caller, run
+from .storage import checkpoints, layout, storage_migration, volumes  # noqa: F401  they register steps
+from .vms import groups  # noqa: F401  they register steps
 
 
 async def perform(

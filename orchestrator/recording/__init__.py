@@ -1,1 +1,1 @@
-"""Records the history of a run in a running lab, for `orchestrator.verdict` to judge."""
+"""Records the history of a run in a running lab, for `runs.verdict` to judge."""

@@ -19,10 +19,10 @@ from model.formats.wording import listed
 from model.status.health import summarize
 from orchestrator.clients.client_process import ClientBroken, ClientProcess, ClientReply, client_command
 from orchestrator.driver.driver import Addresses
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.application_timeline import ApplicationTimeline
-from orchestrator.verdict.history import HistoryFile
 from orchestrator.waiting import waiting_for
+from runs.verdict import records as rec
+from runs.verdict.application_timeline import ApplicationTimeline
+from runs.verdict.history import HistoryFile
 
 SEE_REFERENCE: Final = "see docs/reference/client.md"
 USUAL_ENDPOINTS: Final = 3

@@ -11,13 +11,13 @@ from model.errors import Exit, Failure
 from model.history.invariants import TAKES, WRITES, HeldExtent, array_layout
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
-from orchestrator.observe import array_status
 from orchestrator.observe.observer import READ_S, Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.lun_blocks import read_blocks
-from orchestrator.operate.vm_disk import session
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.history import HistoryFile
+from orchestrator.observe.tables import array_status
+from orchestrator.operate.storage.lun_blocks import read_blocks
+from orchestrator.operate.storage.vm_disk import session
+from runs.verdict import records as rec
+from runs.verdict.history import HistoryFile
 from runtime.rpc import channels
 
 

@@ -10,8 +10,8 @@ from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.history import HistoryFile
+from runs.verdict import records as rec
+from runs.verdict.history import HistoryFile
 from runtime.process.link_store import wall_clock_us
 
 from .conditions import GroupConditions, lost_hosts, why_blocked

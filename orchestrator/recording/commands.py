@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from model.values import replace
-from orchestrator.verdict.records import CommandEnded, CommandEnding
+from runs.verdict.records import CommandEnded, CommandEnding
 
 STOP_S: Final = 10.0
 """How long a workload may take to exit after SIGTERM."""

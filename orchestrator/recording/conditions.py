@@ -17,7 +17,7 @@ from model.status.view import GroupView
 from orchestrator.clients.probe import REQUEST_S
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.verdict.records import FaultImpact, GroupCondition
+from runs.verdict.records import FaultImpact, GroupCondition
 
 MARGIN_S: Final = 2 * REQUEST_S
 """Real time on top of the cluster's timers: one request that hangs, and as much again for processes to do the work."""

@@ -17,14 +17,14 @@ from orchestrator.driver.driver import Addresses
 from orchestrator.observe.client_check import request_errors
 from orchestrator.observe.readiness import probe_error
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.history import HistoryFile
+from runs.verdict import records as rec
+from runs.verdict.history import HistoryFile
 
 BLOCKS_PER_ROLE_VALUE: Final = 16
 """A generous estimate of the space that a role's service needs for one value."""
 
 
-class _GuestClient(ServiceClient):
+class _NestedClient(ServiceClient):
     """Sends a real VM the client check and its readiness probe. Nothing is known about its data."""
 
     MIN_INTERVAL_S = 0.5
@@ -171,7 +171,7 @@ class GroupClients:
                     f"{role.name} runs its own operating system, so only --client or --verify can check its data"
                 )
             has_probe = role.name in self.addresses.probes
-            return _GuestClient(lambda: (self.groups[key].role.name, self.addresses), has_probe=has_probe)
+            return _NestedClient(lambda: (self.groups[key].role.name, self.addresses), has_probe=has_probe)
         if not self._choice.write:
             return JournalReader(None)
         return JournalClient(None, self._choice.earlier_records, _share_of_volume(snapshot, role))

@@ -14,11 +14,11 @@ from model.scenario.criteria import Criteria
 from model.values import replace
 from orchestrator.clients.probe import REQUEST_S
 from orchestrator.observe.readiness import printable_lines
-from orchestrator.operate.guest_commands import run_in_guest
-from orchestrator.operate.serial_console import SerialConsole
-from orchestrator.verdict.judge import RunVerdict
-from orchestrator.verdict.records import HOSTS, ConsoleRead
+from orchestrator.operate.vms.guest_commands import run_in_guest
+from orchestrator.operate.vms.serial_console import SerialConsole
 from orchestrator.waiting import waiting_for
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import HOSTS, ConsoleRead
 
 from . import commands
 from .application import ApplicationClient, ApplicationTiming

@@ -30,14 +30,14 @@ from model.values import replace
 from orchestrator.clients.probe import STALL_S, Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
 from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
-from orchestrator.observe import explanation
 from orchestrator.observe.observer import Observer
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.failovers import OwedFailover
-from orchestrator.verdict.history import HistoryFile
-from orchestrator.verdict.judge import RunVerdict, judge
-from orchestrator.verdict.timeline import RunTimeline
+from orchestrator.observe.why import explanation
 from orchestrator.waiting import waiting_for
+from runs.verdict import records as rec
+from runs.verdict.failovers import OwedFailover
+from runs.verdict.history import HistoryFile
+from runs.verdict.judge import RunVerdict, judge
+from runs.verdict.timeline import RunTimeline
 
 from .array_evidence import ArrayEvidence
 from .cluster_evidence import ClusterEvidence

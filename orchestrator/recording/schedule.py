@@ -8,7 +8,7 @@ from model.scenario.actions import Action
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
 from orchestrator.driver.driver import Driver
-from orchestrator.operate.guest_lab import guest_labs
+from orchestrator.operate.nested.drivers import nested_drivers
 
 
 class FaultSchedule:
@@ -22,7 +22,7 @@ class FaultSchedule:
         self.omitted: list[str] = []
         self._time_scale = driver.definition.properties.time_scale
         self._guest_nodes: set[str] = set()
-        for guests in guest_labs(driver):
+        for guests in nested_drivers(driver):
             self._guest_nodes.update(node.name for node in guests.initial_definition.nodes)
         self._caught_up_s = time.monotonic()
 

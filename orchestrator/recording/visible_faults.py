@@ -19,8 +19,8 @@ from model.status.view import GroupView
 from model.values import replace
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.verdict.records import FaultImpact
-from orchestrator.verdict.timeline import OWN_NETWORK
+from runs.verdict.records import FaultImpact
+from runs.verdict.timeline import OWN_NETWORK
 
 from .conditions import impact_of_losing
 

@@ -14,8 +14,8 @@ from model.links.table import unexpired
 from model.scenario.faults import KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
-from orchestrator.verdict import records as rec
-from orchestrator.verdict.timeline import GUEST_NODE
+from runs.verdict import records as rec
+from runs.verdict.timeline import GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
 from .cluster_evidence import ClusterEvidence

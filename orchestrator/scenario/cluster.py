@@ -16,9 +16,9 @@ from model.scenario.scenario import (
 )
 from model.values import replace
 from orchestrator.driver.driver import Driver
-from orchestrator.observe.array_status import conflicts, is_write
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.array_status import conflicts, is_write
 from runtime.process.link_store import wall_clock_us
 
 from .injector import LabFaultInjector, Orchestrator

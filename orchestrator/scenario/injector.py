@@ -1,6 +1,6 @@
 """Injects a scenario's faults into a lab of processes or containers.
 
-`orchestrator.operate.faults` acts on the lab. This module adds what a scenario needs: it resolves
+`orchestrator.operate.faults.injection` acts on the lab. This module adds what a scenario needs: it resolves
 targets, tolerates a repeated kill or start, and remembers what to repair.
 
 Injecting a fault either takes effect immediately or raises Failure. Operations are sent as requests without
@@ -68,9 +68,9 @@ from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, guest_faults
-from orchestrator.operate.fault_domains import processes_of
-from orchestrator.operate.lun_masks import mask_lun
+from orchestrator.operate.faults import injection, vm_faults
+from orchestrator.operate.faults.fault_domains import processes_of
+from orchestrator.operate.faults.lun_masks import mask_lun
 from orchestrator.operate.requests import ELECTION_S, OutgoingRequest
 
 from .requests import StepRequests, reply_to
@@ -161,7 +161,7 @@ class LabFaultInjector:
         # A split of only the application's members would leave them together, apart from the lab's other guests.
         is_each_alone = isinstance(fault, SplitGuests) and guest_aims.ALL in fault.vms
         if self.application is None or is_each_alone:
-            return await guest_faults.with_vm_names(self._observer, fault)
+            return await vm_faults.with_vm_names(self._observer, fault)
         needs_leader = not {guest_aims.LEADER, guest_aims.MINORITY}.isdisjoint(fault.vms)
         leader = await self.application.leader() if needs_leader else ""
         vms = guest_aims.aimed_vms(self._driver.definition, fault.vms, self.application.members, leader)
@@ -214,7 +214,7 @@ class LabFaultInjector:
                 if "san" in await self._in_state(ProcessState.RUNNING):
                     await self._before(fault)
                     self._masked.add(fault.lun)
-                    await faults.inject(fault, self._driver, self._observer)  # `_masked` shows the effect
+                    await injection.inject(fault, self._driver, self._observer)  # `_masked` shows the effect
             case StartArray():
                 await self._start("san")
             case KillWitness():
@@ -282,7 +282,9 @@ class LabFaultInjector:
         self._owns_links |= isinstance(fault, LinkFault)
         scale = self._driver.definition.properties.time_scale
         await self._before(fault)
-        result = await faults.inject(fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale)
+        result = await injection.inject(
+            fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale
+        )
         if result.changed:
             self._effects += 1
         await self._after(fault)

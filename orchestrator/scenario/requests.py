@@ -20,14 +20,15 @@ from model.scenario.scenario import OK
 from orchestrator.clients.probe import STALL_S
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
-from orchestrator.operate import checkpoints, faults, luns
-from orchestrator.operate.lifetime import with_luns
-from orchestrator.operate.quorum import provide_witness
+from orchestrator.operate.cluster.lifetime import with_luns
+from orchestrator.operate.cluster.quorum import provide_witness
+from orchestrator.operate.faults import injection
 from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
-from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import find_vm
+from orchestrator.operate.storage import checkpoints, luns
+from orchestrator.operate.storage.vm_disk import find_vm
+from orchestrator.operate.vms.vm import state
 from orchestrator.recording.recorder import RunRecorder
-from orchestrator.verdict.records import StopPlanned, WritesDiscarded
+from runs.verdict.records import StopPlanned, WritesDiscarded
 
 from .lab import LUN_BYTES
 
@@ -159,5 +160,5 @@ class StepRequests:
         return reply
 
     async def _stop(self, operation: op.Stop | op.Shutdown, at: NodeId | None) -> str:
-        await faults.leave(self._observer, operation.name, at, shutdown=isinstance(operation, op.Shutdown))
+        await injection.leave(self._observer, operation.name, at, shutdown=isinstance(operation, op.Shutdown))
         return f"{operation.name} has stopped"

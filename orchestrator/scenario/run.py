@@ -1,7 +1,7 @@
 """Runs a scenario file on real processes or containers, in real time.
 
 A scenario gets its own lab, which is removed afterward, or uses a running lab. `model.scenario` evaluates the
-expectations. At the end, the lab is repaired, and `orchestrator.verdict` judges the recorded history.
+expectations. At the end, the lab is repaired, and `runs.verdict` judges the recorded history.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ from model.scenario.faults import (
     PartitionNodes,
     RepairAll,
 )
-from model.scenario.guest_cluster import merge_observations, shared_with, targets_guests
 from model.scenario.injection import no_effect_notes, with_other_side
+from model.scenario.nested import merge_observations, shared_with, targets_guests
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
 from model.status import health, redundancy
@@ -56,15 +56,15 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.readiness import boot_allowance_s, console_tails
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.attack_claim import AttackClaim, claimed
-from orchestrator.operate.guest_lab import GuestLab, guest_labs
-from orchestrator.operate.guest_power import power_cuts_since
+from orchestrator.operate.faults.attack_claim import AttackClaim, claimed
+from orchestrator.operate.nested.drivers import LocalNestedDriver, nested_drivers
+from orchestrator.operate.vms.guest_power import power_cuts_since
 from orchestrator.recording.group_clients import ClientChoice
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
-from orchestrator.verdict.judge import RunVerdict
-from orchestrator.verdict.records import FaultImpact, RecoveryEnded, StepsEnded
 from orchestrator.waiting import ActiveWait, waiting_for
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import FaultImpact, RecoveryEnded, StepsEnded
 
 from . import detached
 from .cluster import ClusterUnderTest
@@ -215,7 +215,7 @@ async def attached(driver: Driver, progress: Progress = launcher.silent) -> Asyn
         raise Failure(Exit.USAGE, f"{driver.definition.name} is a guest cluster", remedy)
     async with contextlib.AsyncExitStack() as stack:
         levels = []
-        for cluster in (driver, *guest_labs(driver)):
+        for cluster in (driver, *nested_drivers(driver)):
             level = ClusterUnderTest(cluster, await stack.enter_async_context(Observer(cluster)), progress)
             stack.push_async_callback(level.injector.end)
             levels.append(level)
@@ -331,7 +331,7 @@ async def _start_lab(
             yield RunningLab(
                 driver,
                 compose_project.OrchestratorContainer(driver),
-                guests=next(iter(guest_labs(driver)), None),
+                guests=next(iter(nested_drivers(driver)), None),
                 variables={"HVC_COMPOSE": "1", "HVC_PROJECT": driver.project},
             )
     elif KillOrchestrator in fault_kinds(scenario):
@@ -343,7 +343,9 @@ async def _start_lab(
             if scenario.guests is None:
                 yield RunningLab(tied, variables=variables)
             else:
-                yield RunningLab(tied, guests=GuestLab(directory.guest(scenario.guests.name)), variables=variables)
+                yield RunningLab(
+                    tied, guests=LocalNestedDriver(directory.guest(scenario.guests.name)), variables=variables
+                )
 
 
 class ScenarioRunner:

@@ -19,7 +19,7 @@ from model.scenario.faults import (
 from model.scenario.link_changes import LinkFault, selected_links, without_links
 from model.values import replace
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.attack_claim import AttackClaim, guests_name
+from orchestrator.operate.faults.attack_claim import AttackClaim, guests_name
 
 
 class UndoLog:

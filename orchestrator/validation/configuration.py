@@ -18,7 +18,7 @@ from model.cluster.vocabulary import GroupState, NodeId, ResourceState, ServiceS
 from model.formats.wording import format_size, name_list
 from model.status.view import View
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.json_views import UNUSED, lun_for, lun_use, members
+from orchestrator.observe.documents.json_views import UNUSED, lun_for, lun_use, members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, skipped, warning

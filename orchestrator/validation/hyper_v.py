@@ -5,7 +5,7 @@ from __future__ import annotations
 from model.cluster.hardware import incompatibilities, processors_differ
 from model.values import replace
 from model.vms import unclustered
-from orchestrator.observe.json_views import members
+from orchestrator.observe.documents.json_views import members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, warning

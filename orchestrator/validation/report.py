@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from orchestrator.observe.json_views import Json
+from orchestrator.observe.documents.json_views import Json
 
 
 class CheckStatus(Enum):

@@ -14,7 +14,7 @@ from model.cluster.votes import Configuration, Voter
 from model.scenario.fault_domains import domains, expand
 from model.scenario.faults import KillArray, KillProcess, KillWitness, target_of
 from model.status.view import View
-from orchestrator.observe.json_views import members
+from orchestrator.observe.documents.json_views import members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, skipped, warning

@@ -210,11 +210,11 @@ class ClusterChecker(Watcher):
         properties = machine.core.definition.properties  # a node that is cut off misses later changes
         # A new role may have the name of a removed VM, whose period is not known any more.
         groups = (
-            group for group in self._world.definition.groups if not (group.resources and group.name in machine.guests)
+            group for group in self._world.definition.groups if not (group.resources and group.name in machine.vms)
         )
         own = {group.name: group.resiliency_period_ms for group in groups}
         alone = self._world.now - since
-        names = sorted({*machine.guests, *machine.monitor.groups()})
+        names = sorted({*machine.vms, *machine.monitor.groups()})
         return ", ".join(n for n in names if alone > resiliency_us(properties, own.get(n)))
 
     # Liveness
@@ -293,7 +293,7 @@ class ClusterChecker(Watcher):
         found: list[str] = []
         running: dict[str, list[NodeId]] = {}
         for machine in self._world.machines.values():
-            for name in machine.guests:
+            for name in machine.vms:
                 running.setdefault(name, []).append(machine.node)
         leaders = [m for m in self._world.machines.values() if m.alive and m.core.state.leads]
         leader = max(leaders, key=lambda m: m.core.state.term, default=None)

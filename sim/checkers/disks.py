@@ -135,8 +135,8 @@ class DiskChecker:
 
     def _open_disks(self, node: NodeId, lun: LunId) -> Iterator[CheckedDisk]:
         machine = self._world.machines.get(node)
-        for vm in () if machine is None else machine.guests.values():
-            for tree in vm.guest.trees:
+        for vm in () if machine is None else machine.vms.values():
+            for tree in vm.core.trees:
                 use = self.sectors.uses[vm][tree.disk]
                 if tree.lun == lun and tree.anchor == use.disk.anchor:
                     yield use
@@ -180,8 +180,8 @@ class DiskChecker:
             for run in machine.core.groups.runs.values() if machine.alive else ():
                 if not run.boots:
                     yield f"the work on the disks of {run.group}, which is off, has not ended"
-            for vm in machine.guests.values():
-                if vm.overwriter.waited_us(self._world.now) > STALLED_US and not vm.guest.halted:
+            for vm in machine.vms.values():
+                if vm.overwriter.waited_us(self._world.now) > STALLED_US and not vm.core.halted:
                     yield f"{vm.group} is waiting for its disk"
         for group in database.groups.values():
             if group.state is GroupState.ONLINE and not group.definition.resources:
@@ -262,13 +262,13 @@ class DiskChecker:
         handed = int(fact.get("previous") or int(fact.get("fencing_token") or 0) - 1)
         self._handed[name] = max(self._handed.get(name, 0), handed)
         for machine in self._world.machines.values():
-            sim = machine.guests.get(name)
-            if sim is not None and sim.fencing_token == handed and sim.guest.serves and not sim.guest.paused:
+            sim = machine.vms.get(name)
+            if sim is not None and sim.fencing_token == handed and sim.core.serves and not sim.core.paused:
                 raise self._violation(f"{name} was handed over, but its VM still runs on node {machine.node}")
 
     def paused(self, sim: VmInstance) -> None:
         """Check that a VM that reports being paused has no write in flight."""
-        if not sim.guest.paused:
+        if not sim.core.paused:
             raise self._violation(f"{sim.group} reports that it is paused while a write is in flight")
 
     def continued(self, group: str, fencing_token: FencingToken) -> None:

@@ -39,7 +39,7 @@ class HealthChecker:
         world.after(served.CHECK_TIMEOUT_US, self._compare, names, erratic, world.clients.check(names))
 
     def _is_on_erratic_link(self, name: str) -> bool:
-        hosts = (machine.node for machine in self._world.machines.values() if name in machine.guests)
+        hosts = (machine.node for machine in self._world.machines.values() if name in machine.vms)
         return any(self._world.shaper.is_erratic(LinkKind.NETWORK, host) for host in hosts)
 
     def _is_overdue(self, name: str) -> bool:

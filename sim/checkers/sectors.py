@@ -70,7 +70,7 @@ class SectorChecker:
 
     def forget_detached(self, vm: VmInstance) -> None:
         """Note that an instance has no right to the disks that it has closed."""
-        self.uses[vm] = {tree.disk: self.uses[vm][tree.disk] for tree in vm.guest.trees}
+        self.uses[vm] = {tree.disk: self.uses[vm][tree.disk] for tree in vm.core.trees}
 
     # What the guests see
 

@@ -16,7 +16,7 @@ from .volume_access import luns_of
 
 if TYPE_CHECKING:
     from sim.world.machine import Machine
-    from sim.world.vm import SimGuest
+    from sim.world.vm import SimulatedVm
 
     from .lab import CheckedWorld
 
@@ -30,15 +30,17 @@ class SpaceChecker:
     def __init__(self, lab: CheckedWorld) -> None:
         self._world = lab
         self._sizes: dict[tuple[LayerTree, int], int] = {}
-        self._while_full: dict[SimGuest, tuple[int, set[int]]] = {}  # the database version, and the lengths seen at it
+        self._while_full: dict[
+            SimulatedVm, tuple[int, set[int]]
+        ] = {}  # the database version, and the lengths seen at it
         if lab.definition.volumes:
             lab.after(US_PER_S, self._poll)
 
-    def _running(self) -> Iterator[tuple[Machine, SimGuest]]:
+    def _running(self) -> Iterator[tuple[Machine, SimulatedVm]]:
         for machine in self._world.machines.values():
             if not machine.alive or machine.frozen:
                 continue
-            for name, vm in machine.guests.items():
+            for name, vm in machine.vms.items():
                 run = machine.core.groups.runs.get(name)
                 if run is not None and run.boots and run.phase is Phase.RUNNING:
                     yield machine, vm
@@ -56,7 +58,7 @@ class SpaceChecker:
             if possible.isdisjoint(full):
                 is_paused = vm.group in database.groups and database.groups[vm.group].power.paused
                 is_paused |= machine.core.groups.runs[vm.group].awaits_volume  # see `VolumeAccessChecker`
-                if vm.guest.suspended and not vm.injected.hangs and not is_paused:
+                if vm.core.suspended and not vm.injected.hangs and not is_paused:
                     raise self._world.violation(f"{vm.group} is still paused although its volume has free space")
             if certain.isdisjoint(full):
                 continue

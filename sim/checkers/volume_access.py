@@ -12,7 +12,7 @@ from .time_limits import longest_delay_us
 
 if TYPE_CHECKING:
     from sim.world.machine import Machine
-    from sim.world.vm import SimGuest
+    from sim.world.vm import SimulatedVm
 
     from .lab import CheckedWorld
 
@@ -22,9 +22,9 @@ RESUME_DELAYS: Final = 5
 """A VM resumes within this many heartbeat intervals once nothing is missing."""
 
 
-def luns_of(vm: SimGuest, database: Database) -> tuple[set[LunId], set[LunId]]:
+def luns_of(vm: SimulatedVm, database: Database) -> tuple[set[LunId], set[LunId]]:
     """Return the LUNs that a VM certainly uses, and those that it may use. They differ until an order is reported."""
-    opened = {tree.lun for tree in vm.guest.trees}
+    opened = {tree.lun for tree in vm.core.trees}
     user = database.disk_user(vm.group)
     if user is None:
         return opened, opened
@@ -37,17 +37,17 @@ class VolumeAccessChecker:
 
     def __init__(self, lab: CheckedWorld) -> None:
         self._world = lab
-        self._lengths: dict[tuple[SimGuest, str], set[int]] = {}
-        self._needless_polls: Counter[SimGuest] = Counter()
+        self._lengths: dict[tuple[SimulatedVm, str], set[int]] = {}
+        self._needless_polls: Counter[SimulatedVm] = Counter()
         if lab.definition.volumes:
             lab.after(US_PER_S, self._poll)
 
-    def _users(self) -> list[tuple[Machine, SimGuest, list[Volume]]]:
+    def _users(self) -> list[tuple[Machine, SimulatedVm, list[Volume]]]:
         found = []
         for machine in self._world.machines.values():
             if not machine.alive or machine.frozen:
                 continue
-            for name, vm in machine.guests.items():
+            for name, vm in machine.vms.items():
                 _, luns = luns_of(vm, machine.core.replica.database)
                 volumes = [volume for volume in machine.core.replica.database.volumes.values() if volume.lun in luns]
                 if volumes and name in machine.core.groups.runs:
@@ -56,12 +56,12 @@ class VolumeAccessChecker:
 
     def _poll(self) -> None:
         self._world.after(US_PER_S, self._poll)
-        lengths: dict[tuple[SimGuest, str], set[int]] = {}
-        needless_polls: Counter[SimGuest] = Counter()
+        lengths: dict[tuple[SimulatedVm, str], set[int]] = {}
+        needless_polls: Counter[SimulatedVm] = Counter()
         for machine, vm, volumes in self._users():
             certain, _ = luns_of(vm, machine.core.replica.database)
             banned = [volume for volume in volumes if volume.lun in certain and _ban(machine, volume)]
-            waits = vm.guest.serves and machine.core.groups.runs[vm.group].awaits_volume
+            waits = vm.core.serves and machine.core.groups.runs[vm.group].awaits_volume
             if banned:
                 ban = _ban(machine, banned[0])
                 lengths[vm, ban] = self._lengths.get((vm, ban), set()) | {vm.progress}

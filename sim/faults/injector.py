@@ -304,11 +304,11 @@ class FaultInjector:
                 self.requests.send(leader, op.PowerVm(vm, action))
 
     def _break_vm(self, vm: str, how: str) -> None:
-        hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
+        hosts = [machine for machine in self._world.machines.values() if vm in machine.vms]
         if not hosts:
             raise NoSuchTarget(f"VM {vm} is not running on any node")
         for machine in hosts:
-            if not machine.guests[vm].injected.why_no_effect(how):
+            if not machine.vms[vm].injected.why_no_effect(how):
                 self._effects += 1
             machine.break_vm(vm, how)
 

@@ -13,14 +13,14 @@ from model.cluster.vocabulary import NodeId, VmHealth
 from model.storage.damage import Damage
 from node.core.database.bootstrap import founded
 from node.core.disk.interface import Frozen, Thawed
-from node.core.guest import interface as gio
-from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.quorum.force_quorum import Start
+from node.core.vm import interface as gio
+from node.core.vm.health import InjectedFaults
 from sim.checkers.lab import CheckedWorld
 from sim.world.interface import VmInstance
 from sim.world.machine import Machine
-from sim.world.vm import Clients, SimGuest, SimulatedHost
+from sim.world.vm import Clients, SimulatedHost, SimulatedVm
 
 JOURNAL_BLOCKS: Final = 32_768
 """Size of each VM's disk, which holds the guest node's saves as well as client writes."""
@@ -33,7 +33,7 @@ class VmListener:
         """Return True if a guest node runs in this VM."""
         return False
 
-    def came_up(self, sim: HostedVm, effect: gio.GuestOnline) -> None:
+    def came_up(self, sim: HostedVm, effect: gio.VmOnline) -> None:
         """Called when a VM has booted or resumed from its memory."""
 
     def held(self, sim: HostedVm, why: str) -> None:
@@ -63,7 +63,7 @@ class VmListener:
 class SimulatedSystemDisk(InjectedFaults):
     """The faults injected into a guest node's VM. The node can save its state despite a failed application."""
 
-    def filter_event(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
+    def filter_event(self, event: gio.VmEvent) -> tuple[gio.VmEvent | None, tuple[gio.Refuse, ...]]:
         """Filter events as usual, but refuse the node's saves only if the disk is full or the VM hangs."""
         own = isinstance(event, gio.Append) and event.ticket < 0 and self.health is not VmHealth.SILENT
         if own and not self.damage & Damage.DISK_FULL:
@@ -71,7 +71,7 @@ class SimulatedSystemDisk(InjectedFaults):
         return super().filter_event(event)
 
 
-class HostedVm(SimGuest):
+class HostedVm(SimulatedVm):
     """A VM that contains a guest node."""
 
     def __init__(self, world: HostWorld, machine: Machine, effect: ef.StartVm) -> None:
@@ -88,11 +88,11 @@ class HostedVm(SimGuest):
         """True if the VM still exists on its host, which may be frozen."""
         return self._machine.alive and not self._over
 
-    def handle(self, event: gio.GuestEvent) -> None:
+    def handle(self, event: gio.VmEvent) -> None:
         """Handle an event, stalling the guest node while the VM is saved or paused."""
         if self._over:
             return
-        if isinstance(event, gio.SaveGuest | gio.PauseGuest):
+        if isinstance(event, gio.SaveState | gio.PauseForMigration):
             self._listener.held(self, "move")
         elif isinstance(event, gio.ShutDown):
             self._listener.off(self)
@@ -100,7 +100,7 @@ class HostedVm(SimGuest):
         if isinstance(event, gio.Continue) and not self._over:
             self._listener.released(self, "move")
 
-    def _online(self, effect: gio.GuestOnline) -> None:
+    def _online(self, effect: gio.VmOnline) -> None:
         super()._online(effect)
         self._listener.came_up(self, effect)
 
@@ -134,9 +134,9 @@ class HostMachine(Machine):
         super().__init__(world, node, founded(world.definition, node, images_written=True))
 
     def _hosted(self) -> list[HostedVm]:
-        return [sim for sim in self.guests.values() if isinstance(sim, HostedVm)]
+        return [sim for sim in self.vms.values() if isinstance(sim, HostedVm)]
 
-    def _switch_on(self, effect: ef.StartVm) -> SimGuest:
+    def _switch_on(self, effect: ef.StartVm) -> SimulatedVm:
         if effect.boots and self._listener.has_guest_node(effect.group):
             return HostedVm(self._hosts, self, effect)
         return super()._switch_on(effect)
@@ -185,7 +185,7 @@ class HostMachine(Machine):
     def break_vm(self, group: str, how: str) -> None:
         """Inject a VM fault, and stall or kill the guest node accordingly."""
         super().break_vm(group, how)
-        sim = self.guests.get(group)
+        sim = self.vms.get(group)
         if self.alive and isinstance(sim, HostedVm):
             if sim.injected.health is VmHealth.SILENT:
                 self._listener.held(sim, "hang")

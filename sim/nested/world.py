@@ -16,13 +16,13 @@ from model.cluster.vocabulary import LunId
 from model.storage.disk_format import read_sectors
 from model.storage.journal import decode, lba_of
 from node.core.database.bootstrap import founded
-from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface.saved_state import SavedState
+from node.core.vm import interface as gio
 from sim.world.interface import VmInstance
 
-from .guest_nodes import GuestNode, GuestWorld
 from .hosts import HostedVm, HostWorld, VmListener
+from .nodes import NestedNode, NestedWorld
 
 MARK: Final = b"saved "
 """Prefix of every record that a guest node saves."""
@@ -35,10 +35,10 @@ class NestedLab(VmListener):
         self._names = {node.name for node in guests.nodes}
         assert self._names <= {group.name for group in hosts.groups}, "each guest node needs a VM of the same name"
         self.hosts = HostWorld(hosts, seed, self, append_every_us)
-        self.guests = GuestWorld(guests, seed, self.hosts, self.write, append_every_us)
+        self.guests = NestedWorld(guests, seed, self.hosts, self.write, append_every_us)
         self.counts = {"stale_nodes": 0, "refused saves": 0, "moved nodes": 0, "saves": 0}
         self._tickets = 0
-        self._writing: dict[int, GuestNode] = {}
+        self._writing: dict[int, NestedNode] = {}
         self._kept: dict[bytes, tuple[SavedState, ef.Save]] = {}
         """The saved state that each record represents. The state itself is too large to fit in a record."""
         self._unacknowledged: set[bytes] = set()
@@ -65,17 +65,17 @@ class NestedLab(VmListener):
     def has_guest_node(self, group: str) -> bool:
         return group in self._names
 
-    def _node_in(self, sim: HostedVm) -> GuestNode | None:
+    def _node_in(self, sim: HostedVm) -> NestedNode | None:
         """Return the node, possibly a stale one, that runs in this VM instance."""
         self.guests.now = self.hosts.now
         node = self.guests.nodes[sim.group]
         return next((instance for instance in (node, *self.guests.stale_nodes) if instance.vm is sim), None)
 
-    def came_up(self, sim: HostedVm, effect: gio.GuestOnline) -> None:
+    def came_up(self, sim: HostedVm, effect: gio.VmOnline) -> None:
         """Start the node from its saved state if the VM booted, or let it continue if the VM resumed from memory."""
         self.guests.now = self.hosts.now
         node = self.guests.nodes[sim.group]
-        self._booted_at[sim.group] = sim.guest.sequence
+        self._booted_at[sim.group] = sim.core.sequence
         vm = node.vm
         elsewhere = vm is not None and vm.exists
         if effect.resumed or effect.restored:
@@ -114,7 +114,7 @@ class NestedLab(VmListener):
         elif node is not None:
             self._end(node)
 
-    def _end(self, node: GuestNode) -> None:
+    def _end(self, node: NestedNode) -> None:
         node.kill()
         node.vm = None
         if node in self.guests.stale_nodes:
@@ -127,7 +127,7 @@ class NestedLab(VmListener):
 
     # Guest node saves
 
-    def write(self, node: GuestNode, saved: SavedState, save: ef.Save) -> None:
+    def write(self, node: NestedNode, saved: SavedState, save: ef.Save) -> None:
         """Write a record that represents `saved` to the disk of the node's VM."""
         self._tickets -= 1  # negative, to stay distinct from client tickets
         node.ticket = self._tickets
@@ -172,10 +172,10 @@ class NestedLab(VmListener):
     def _read(self, lun: LunId, lba: int, blocks: int) -> bytes:
         return self.hosts.array.media[lun].read(lba, blocks)
 
-    def _on_disk(self, sim: HostedVm, node: GuestNode) -> SavedState:
+    def _on_disk(self, sim: HostedVm, node: NestedNode) -> SavedState:
         """Return the newest saved state on a booting VM's disk, or the initial state if there is none."""
-        for sequence in range(sim.guest.sequence, 0, -1):
-            record = decode(read_sectors(self._read, sim.guest.trees[0], lba_of(sequence), 1))
+        for sequence in range(sim.core.sequence, 0, -1):
+            record = decode(read_sectors(self._read, sim.core.trees[0], lba_of(sequence), 1))
             if record is not None and record.payload.startswith(MARK):
                 saved, save = self._kept[record.payload]
                 if record.payload in self._unacknowledged:

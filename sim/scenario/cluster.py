@@ -15,7 +15,7 @@ from model.lab.lab import Lab as LabFile
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import expand
 from model.scenario.faults import LAB_WIDE_FAULTS, CrashVm, Fault, KillBus, KillProcess, PartitionNodes, StartBus
-from model.scenario.guest_cluster import merge_observations, shared_with, targets_guests
+from model.scenario.nested import merge_observations, shared_with, targets_guests
 from model.scenario.replies import PollReply
 from model.scenario.scenario import (
     Expectation,
@@ -71,8 +71,8 @@ class SimulatedCluster:
         leader, world = self.injector.leader(), self.world
         running: dict[str, list[str]] = {}
         for machine in world.machines.values():
-            for name, sim in machine.guests.items():
-                if sim.guest.state.name in ("ONLINE", "STOPPING") and not machine.frozen:
+            for name, sim in machine.vms.items():
+                if sim.core.state.name in ("ONLINE", "STOPPING") and not machine.frozen:
                     running.setdefault(name, []).append(machine.name)
             for name in sorted(machine.monitor.groups()) if not machine.frozen else ():
                 running.setdefault(name, []).append(machine.name)

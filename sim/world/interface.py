@@ -15,14 +15,14 @@ from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import Result
 from node.core.disk.interface import ReadDisk, WriteDisk
-from node.core.guest.guest import Guest
-from node.core.guest.interface import GuestEvent
 from node.core.interface.disk_tasks import DiskInstruction
 from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.interface.events import Event
 from node.core.interface.messages import Heartbeat
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
+from node.core.vm.interface import VmEvent
+from node.core.vm.vm_core import VmCore
 from san.core.interface import JournalEntry
 
 from .medium import SparseMedium
@@ -33,16 +33,16 @@ class InvariantViolation(AssertionError):
 
 
 class VmInstance:
-    """One instance of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
+    """One instance of a VM, as seen by paths and watchers. Implemented by `vm.SimulatedVm`."""
 
     group: str
     fencing_token: FencingToken
     node: NodeId
     start: StartVm
-    guest: Guest
+    core: VmCore
 
     @abstractmethod
-    def deliver(self, event: GuestEvent) -> None:
+    def deliver(self, event: VmEvent) -> None:
         """Deliver an event to the guest."""
 
 

@@ -16,7 +16,6 @@ from model.status.view import View
 from model.storage.scsi import UNKNOWN, Result
 from model.values import replace
 from node.core.database.bootstrap import wiped
-from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.effects import saved_after
@@ -24,13 +23,14 @@ from node.core.interface.routes import RoutingTable
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
+from node.core.vm import interface as gio
 
 from .array import ArrayPath
 from .interface import VmInstance
 from .migration_stream import MigrationStreams
 from .redirected_io import RedirectedPaths
 from .resource_monitor import SimMonitor
-from .vm import Cables, Datacenter, SimGuest, SimulatedHost, graceful_stop_event
+from .vm import Cables, Datacenter, SimulatedHost, SimulatedVm, graceful_stop_event
 
 CLOCK_OFFSET_US = (
     1_000_003_000  # offset between the machines' clocks, so that comparing instants across machines fails visibly
@@ -63,7 +63,7 @@ class Machine(SimulatedHost):
         self._waiting: list[tuple[str, Any]] = []
         self._within = 0
         """The number of nested events interrupted by a freeze. They finish before the enclosing event does."""
-        self.guests = {}
+        self.vms = {}
         self.links = {}
         self.routes = RoutingTable()
         self.redirection = RedirectedPaths(world, self)
@@ -158,7 +158,7 @@ class Machine(SimulatedHost):
         self._pending = {}
         self._waiting = []
         self._within = 0
-        self.guests = {}
+        self.vms = {}
         self.monitor.begin()
         self.migrations.streams = {}
         self.routes.clear()
@@ -183,7 +183,7 @@ class Machine(SimulatedHost):
         self.alive = self.frozen = False
         self.died_at = self._world.now
         self.run_id += 1
-        self.guests = {}
+        self.vms = {}
         self.monitor.begin()
         for link in self.links.values():
             link.close()
@@ -302,7 +302,7 @@ class Machine(SimulatedHost):
             return
         self.past_timings.append((self._world.now, self._followed))
         self._followed = replace(self.timing)
-        for sim in tuple(self.guests.values()):
+        for sim in tuple(self.vms.values()):
             sim.handle(gio.SetDiskTimeouts(self.timing.guest_disk, self.timing.storage_resiliency))
 
     def _publish(self, effect: ef.Publish) -> None:
@@ -399,7 +399,7 @@ class Machine(SimulatedHost):
             has_session = any(other.session is not None and not other.redirected for other in self.links.values())
             if not has_session and self.array_lost_at is None:
                 self.array_lost_at = self._world.now
-            for sim in tuple(self.guests.values()):
+            for sim in tuple(self.vms.values()):
                 sim.deliver(ev.PathChanged(path, False))
 
     def scsi_completed(self, run_id: int, owner: VmInstance | None, token: int, result: Result) -> None:
@@ -414,22 +414,22 @@ class Machine(SimulatedHost):
     # VMs
 
     def _start_vm(self, effect: ef.StartVm) -> None:
-        assert effect.group not in self.guests, "an older VM of the group still runs here"
-        sim = self.guests[effect.group] = self._switch_on(effect)
+        assert effect.group not in self.vms, "an older VM of the group still runs here"
+        sim = self.vms[effect.group] = self._switch_on(effect)
         self._world.watcher.vm_started(self, sim)
         sim.handle(gio.Boot())
 
-    def _switch_on(self, effect: ef.StartVm) -> SimGuest:
-        return SimGuest(self._world, self, effect)
+    def _switch_on(self, effect: ef.StartVm) -> SimulatedVm:
+        return SimulatedVm(self._world, self, effect)
 
     def _instruct_disks(self, effect: ef.InstructDisks) -> None:
-        sim = self.guests.get(effect.group)
+        sim = self.vms.get(effect.group)
         if sim is not None and sim.fencing_token == effect.fencing_token:
             self._world.watcher.disks_instructed(self, sim, effect.instruction)
             sim.handle(effect.instruction)
 
     def _stop_vm(self, effect: ef.StopVm) -> None:
-        sim = self.guests.get(effect.group)
+        sim = self.vms.get(effect.group)
         if sim is None or sim.fencing_token != effect.fencing_token:
             return
         off = gio.PowerOff(effect.reason, "moved" if effect.moved else "terminated")
@@ -440,19 +440,19 @@ class Machine(SimulatedHost):
         sim.handle(graceful_stop_event(effect) if effect.graceful else off)
 
     def _check_vm(self, effect: ef.CheckVm) -> None:
-        sim = self.guests.get(effect.group)
+        sim = self.vms.get(effect.group)
         if sim is not None and sim.fencing_token == effect.fencing_token:
             health, failed = sim.injected.health, sim.injected.failed
             self.deliver(ev.VmChecked(effect.group, effect.fencing_token, health, failed))
 
     def _suspend_vm(self, effect: ef.SuspendVm) -> None:
-        sim = self.guests.get(effect.group)
+        sim = self.vms.get(effect.group)
         if sim is not None and sim.fencing_token == effect.fencing_token:
             sim.handle(gio.Suspend(effect.suspended))
 
     def break_vm(self, group: str, how: str) -> None:
         """Inject a fault into a VM, if the VM runs here. `how` is a fault name that `InjectedFaults` accepts."""
-        sim = self.guests.get(group)
+        sim = self.vms.get(group)
         event = sim.injected.inject_fault(how) if self.alive and sim is not None and sim.start.boots else None
         if sim is not None and event is not None:
             sim.deliver(event)

@@ -13,10 +13,10 @@ from model.cluster.vocabulary import US_PER_S
 from model.links.bandwidth import MigrationBandwidth
 from model.links.impairment import HEADER_BYTES, Traffic
 from model.links.table import LinkRule, call_hops, way_back
-from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.routes import NO_MIGRATION_NETWORK
+from node.core.vm import interface as gio
 
 from .vm import Datacenter, SimulatedHost
 
@@ -138,13 +138,13 @@ class MigrationStreams:
             ef.CancelMemory: self._cancel,
         }
 
-    def _to_vm(self, effect: ef.PauseVm | ef.ContinueVm, event: gio.GuestEvent) -> None:
-        sim = self._machine.guests.get(effect.group)
+    def _to_vm(self, effect: ef.PauseVm | ef.ContinueVm, event: gio.VmEvent) -> None:
+        sim = self._machine.vms.get(effect.group)
         if sim is not None and sim.fencing_token == effect.fencing_token:
             sim.handle(event)
 
     def _pause(self, effect: ef.PauseVm) -> None:
-        self._to_vm(effect, gio.PauseGuest(effect.move))
+        self._to_vm(effect, gio.PauseForMigration(effect.move))
 
     def _resume(self, effect: ef.ContinueVm) -> None:
         self._world.watcher.vm_continued(effect.group, effect.fencing_token)

@@ -120,7 +120,7 @@ class RedirectedPaths:
         }
 
     def _use(self, effect: ef.UsePath) -> None:
-        sim, link = self._machine.guests.get(effect.group), self._machine.links.get(effect.path)
+        sim, link = self._machine.vms.get(effect.group), self._machine.links.get(effect.path)
         if (
             sim is not None
             and link is not None
@@ -160,5 +160,5 @@ class RedirectedPaths:
         """Notify the VMs that the path is gone. The cluster service already knows."""
         machine = self._machine
         if run_id == machine.run_id and path not in machine.links:
-            for sim in tuple(machine.guests.values()):
+            for sim in tuple(machine.vms.values()):
                 sim.deliver(ev.PathChanged(path, False))

@@ -18,13 +18,13 @@ from model.status.served import NO_REPLY
 from model.storage.damage import infection_target
 from model.values import replace
 from node.core.disk import interface as disk_io
-from node.core.guest import interface as gio
-from node.core.guest.guest import Guest
-from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.disk_tasks import DiskFindings, DiskNews, DiskProgress, DiskTask
 from node.core.interface.routes import RoutingTable
+from node.core.vm import interface as gio
+from node.core.vm.health import InjectedFaults
+from node.core.vm.vm_core import VmCore
 
 from .array import ArrayPath, SimArray
 from .interface import NodeProcess, VmInstance
@@ -69,7 +69,7 @@ class ClientCheck:
 class SimulatedHost(NodeProcess):
     """A machine, as seen by its VMs and their clients."""
 
-    guests: dict[str, SimGuest]
+    vms: dict[str, SimulatedVm]
     links: dict[PathName, ArrayPath]
     cables: Cables
     routes: RoutingTable
@@ -105,12 +105,12 @@ class Datacenter(Simulation):
     hosts: Mapping[NodeId, SimulatedHost]
 
 
-def _guest_of(machine: SimulatedHost, start: ef.StartVm) -> Guest:
+def _core_of(machine: SimulatedHost, start: ef.StartVm) -> VmCore:
     """Create the guest for a `StartVm` effect, with the paths whose sessions are still valid."""
     sessions = {path: link.session for path, link in machine.links.items()}
     paths = tuple((lun, path, login) for lun, path, login in start.paths if sessions.get(path) == login)
     timing = machine.timing
-    return Guest(
+    return VmCore(
         replace(start, paths=paths),
         machine.node,
         disk_timeout_us=timing.guest_disk,
@@ -118,14 +118,14 @@ def _guest_of(machine: SimulatedHost, start: ef.StartVm) -> Guest:
     )
 
 
-def graceful_stop_event(effect: ef.StopVm) -> gio.SaveGuest | gio.ShutDown:
+def graceful_stop_event(effect: ef.StopVm) -> gio.SaveState | gio.ShutDown:
     """Return the event that asks a guest to save its state or shut down."""
     if effect.saving_us:
-        return gio.SaveGuest(effect.reason, effect.saving_us)
+        return gio.SaveState(effect.reason, effect.saving_us)
     return gio.ShutDown(effect.reason, effect.forced)
 
 
-class SimGuest(VmInstance):
+class SimulatedVm(VmInstance):
     def __init__(self, world: Datacenter, machine: SimulatedHost, start: ef.StartVm) -> None:
         self._world = world
         self._machine = machine
@@ -133,7 +133,7 @@ class SimGuest(VmInstance):
         self.group = start.group
         self.fencing_token = start.fencing_token
         self.node = machine.node
-        self.guest = _guest_of(machine, start)
+        self.core = _core_of(machine, start)
         self.injected = InjectedFaults(real=start.real is not None)
         self.timers: dict[str, int] = {}
         self.overwriter = Overwriter(start.group, start.fencing_token, world.random)
@@ -151,7 +151,7 @@ class SimGuest(VmInstance):
             DiskFindings: self._disk_news,
             DiskProgress: self._disk_news,
             gio.SaveMemory: self._save_memory,
-            gio.GuestOnline: self._online,
+            gio.VmOnline: self._online,
             gio.Paused: self._paused,
             gio.Stopped: self._stopped,
             disk_io.Frozen: self._frozen,
@@ -163,33 +163,33 @@ class SimGuest(VmInstance):
     @property
     def progress(self) -> int:
         """A number that rises while the guest uses its disks."""
-        return self.guest.sequence + self.overwriter.sent
+        return self.core.sequence + self.overwriter.sent
 
     @property
     def _over(self) -> bool:
-        return self._machine.guests.get(self.group) is not self
+        return self._machine.vms.get(self.group) is not self
 
-    def deliver(self, event: gio.GuestEvent) -> None:
+    def deliver(self, event: gio.VmEvent) -> None:
         """Handle an event now, or queue it if the machine is frozen."""
         if self._machine.frozen:
             self._machine.wait("guest", (self, event))
         else:
             self.handle(event)
 
-    def handle(self, event: gio.GuestEvent) -> None:
+    def handle(self, event: gio.VmEvent) -> None:
         """Pass an event to the guest and execute the resulting effects."""
         if self._over:
             return
         if self._drives and isinstance(event, DiskTask):
             self._overwrite(self._world.random.randrange(BUSY_BURSTS))
-        elif self._drives and isinstance(event, gio.Append | gio.PauseGuest | gio.SaveGuest):
+        elif self._drives and isinstance(event, gio.Append | gio.PauseForMigration | gio.SaveState):
             self._overwrite()
         if self.start.real is not None and isinstance(event, gio.Append):
             event = gio.Check(event.ticket)  # a real VM has no journal; its client is served if its disks work
         taken, refusals = self.injected.filter_event(event)
         for refusal in refusals:
             self._refuse(refusal)
-        for effect in self.guest.handle(self._machine.clock(), taken) if taken is not None else ():
+        for effect in self.core.handle(self._machine.clock(), taken) if taken is not None else ():
             self._performs[type(effect)](effect)
         if self._machine.batching:
             self._machine.sent()
@@ -218,7 +218,7 @@ class SimGuest(VmInstance):
         elif isinstance(request, disk_io.WriteDisk):
             self._world.after(1, self.deliver, gio.MemorySaved(len(request.data)))
         else:
-            self._run(gio.GuestOnline(self.fencing_token, restored=True), effect.data)
+            self._run(gio.VmOnline(self.fencing_token, restored=True), effect.data)
 
     def _overwrite(self, more_bursts: int = 0) -> None:
         """Send a burst of reads and writes, unless the VM or its host is paused."""
@@ -226,7 +226,7 @@ class SimGuest(VmInstance):
             return
         if more_bursts:
             self._world.after(self._world.random.randrange(BUSY_GAP_US), self._overwrite, more_bursts - 1)
-        if not self.guest.serves or self.guest.halted or self._machine.frozen:
+        if not self.core.serves or self.core.halted or self._machine.frozen:
             return
         for request in self.overwriter.burst(self._world.now, self._drives):
             if isinstance(request, disk_io.WriteDisk):
@@ -250,15 +250,15 @@ class SimGuest(VmInstance):
             self._saves_when_idle = False
             self._world.after(1, self.deliver, self.overwriter.save(self._world.now))
 
-    def _online(self, effect: gio.GuestOnline) -> None:
+    def _online(self, effect: gio.VmOnline) -> None:
         if effect.saved_bytes:
             self._world.after(1, self.deliver, self.overwriter.load(self._world.now, effect.saved_bytes))
         else:
             self._run(effect, None)
 
-    def _run(self, effect: gio.GuestOnline, memory: bytes | None) -> None:
+    def _run(self, effect: gio.VmOnline, memory: bytes | None) -> None:
         self._world.watcher.vm_online(self, memory)
-        self._drives_changed(disk_io.DrivesChanged(self.guest.drives))
+        self._drives_changed(disk_io.DrivesChanged(self.core.drives))
         name, resumed, restored = self._machine.name, effect.resumed, effect.restored
         self._machine.deliver(ev.VmStarted(self.group, self.fencing_token, resumed, name, restored))
 
@@ -268,7 +268,7 @@ class SimGuest(VmInstance):
 
     def _stopped(self, effect: gio.Stopped) -> None:
         if not self._over:
-            del self._machine.guests[self.group]
+            del self._machine.vms[self.group]
         self._machine.deliver(ev.VmStopped(self.group, self.fencing_token, effect.cause, effect.reason))
 
     def _frozen(self, effect: disk_io.Frozen) -> None:
@@ -345,7 +345,7 @@ class Cables:
     def deliver(self, group: str, fencing_token: FencingToken, request: gio.Append | gio.Check) -> bool:
         """Deliver a client's request to the VM. Return False if the VM is unreachable or not running here."""
         machine = self._machine
-        sim = machine.guests.get(group)
+        sim = machine.vms.get(group)
         if not machine.alive or sim is None or sim.fencing_token != fencing_token or not self.carries(group):
             return False
         delay = self._round_trip_us(group) if self._datacenter.shaper.rules else 0
@@ -363,7 +363,7 @@ class Cables:
         return self._datacenter.shaper.stream_delay((*way_back(outward), *outward), SMALL_REQUEST_BYTES)
 
     def _arrives(self, group: str, fencing_token: FencingToken, request: gio.Append | gio.Check) -> None:
-        sim = self._machine.guests.get(group)
+        sim = self._machine.vms.get(group)
         if self._machine.alive and sim is not None and sim.fencing_token == fencing_token:
             sim.deliver(request)
 

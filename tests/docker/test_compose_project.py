@@ -30,11 +30,11 @@ from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.driver import Address
 from orchestrator.driver.engine import Engine
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe import explanation
-from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.observe.tables.array_status import accepted, executed, writes
+from orchestrator.observe.why import explanation
+from orchestrator.operate.faults import injection
 from tests.clients import plugin_runs
 from tests.docker import engine
 from tests.frontends.console.conftest import QUIET, SOON_MS
@@ -131,23 +131,23 @@ def _on_every_bus(snapshot: Snapshot) -> bool:
 
 async def test_docker_kill_of_the_owner_moves_its_vm(lab: Lab) -> None:
     name, node, fencing_token = await lab.owner()
-    await faults.kill(lab.driver, name)
+    await injection.kill(lab.driver, name)
     after = await lab.moved(fencing_token)
     group = after.group("D1")
     assert group is not None
     assert group.owner != node
     await lab.served()
-    await faults.start(lab.driver, name)
+    await injection.start(lab.driver, name)
     await lab.stays(group.fencing_token)  # no failback
 
 
 async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
     name, _, fencing_token = await lab.owner()
-    await faults.freeze(lab.driver, name)
+    await injection.freeze(lab.driver, name)
     await lab.moved(fencing_token)
     await lab.served()
     mark = max(row.sequence for row in await lab.observer.journal())
-    await faults.thaw(lab.driver, name)
+    await injection.thaw(lab.driver, name)
     await lab.observer.until_healthy(WAIT_S)
     rows = await lab.observer.journal(mark + 1)
     assert accepted(writes(rows, 2, initiator_name(name))) == []
@@ -169,16 +169,16 @@ async def test_table_of_network_faults_with_plain_docker_commands(lab: Lab, faul
 
 async def test_cluster_stops_without_both_buses_and_returns_with_one(lab: Lab) -> None:
     _, _, fencing_token = await lab.owner()
-    await faults.kill(lab.driver, "bus-B")
+    await injection.kill(lab.driver, "bus-B")
     await asyncio.sleep(DETECTION_S + 1.5)  # longer than failure detection, so that a failover would have begun
     await lab.served()
     assert (await lab.observer.until_online_after("D1", 0, WAIT_S)).groups[0].fencing_token == fencing_token
-    await faults.kill(lab.driver, "bus-A")
+    await injection.kill(lab.driver, "bus-A")
     await lab.observer.until(lambda now: not any(view.quorum for view in now.replies.values()), "no quorum", WAIT_S)
-    await faults.start(lab.driver, "bus-B")
+    await injection.start(lab.driver, "bus-B")
     await lab.observer.until(lambda now: all(node.active for node in now.nodes) and now.best is not None, "all", WAIT_S)
     await lab.served()
-    await faults.start(lab.driver, "bus-A")
+    await injection.start(lab.driver, "bus-A")
 
 
 async def test_failover_works_on_either_network_and_a_plain_connect_repairs_the_other(lab: Lab) -> None:
@@ -190,10 +190,10 @@ async def test_failover_works_on_either_network_and_a_plain_connect_repairs_the_
         containers = [*hosts, f"{project}-bus-{bus}-1"]
         for container in containers:
             await docker("network", "disconnect", f"{project}_heartbeat-{bus}", container)
-        await faults.kill(lab.driver, name)
+        await injection.kill(lab.driver, name)
         await lab.moved(fencing_token)
         await lab.served()
-        await faults.start(lab.driver, name)
+        await injection.start(lab.driver, name)
         for container in reversed(containers):  # so that their addresses change
             await docker("network", "connect", f"{project}_heartbeat-{bus}", container)
 
@@ -213,24 +213,24 @@ async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: L
         f"{name} without a VM and without quorum",
         WAIT_S,
     )
-    await faults.heal(lab.driver, name)
+    await injection.heal(lab.driver, name)
 
 
 async def test_a_node_without_a_path_loses_its_vm(lab: Lab) -> None:
     name, node, fencing_token = await lab.owner()
-    await faults.cut(lab.driver, name, ("array",))
+    await injection.cut(lab.driver, name, ("array",))
     after = await lab.moved(fencing_token)
     group = after.group("D1")
     assert group is not None
     assert group.owner != node
     await lab.served()
-    await faults.heal(lab.driver, name)
+    await injection.heal(lab.driver, name)
 
 
 async def test_vm_serves_again_after_array_restart(lab: Lab) -> None:
     await lab.owner()
-    await faults.kill(lab.driver, "san")
-    await faults.start(lab.driver, "san")
+    await injection.kill(lab.driver, "san")
+    await injection.start(lab.driver, "san")
     await lab.served()
 
 
@@ -516,14 +516,14 @@ async def test_console_adds_a_vm_and_moves_its_disk_and_both_survive_kills(
         web = snapshot.group("Web")
         assert web is not None
         for name in (snapshot.node_name(web.owner), "san"):
-            await faults.kill(lab.driver, name)
-            await faults.start(lab.driver, name)
+            await injection.kill(lab.driver, name)
+            await injection.start(lab.driver, name)
             await lab.observer.until_healthy(WAIT_S)
             assert await probe.until_acknowledged("Web", time.monotonic(), WAIT_S)
         await probe.pause()
         assert (await probe.verify("Web")).problems == ()
-    await faults.kill(lab.driver, "switch")
-    await faults.start(lab.driver, "switch")
+    await injection.kill(lab.driver, "switch")
+    await injection.start(lab.driver, "switch")
     await lab.observer.until_healthy(WAIT_S)
     assert (await lab.driver.addresses()).vms["Web"].port == 18081
     await _post(console, "remove-vm", name="Web", force=True)

@@ -21,9 +21,9 @@ import pytest
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.guest_lab import guest_labs
-from orchestrator.verdict.history import read_history
-from orchestrator.verdict.records import ValuesRead
+from orchestrator.operate.nested.drivers import nested_drivers
+from runs.verdict.history import read_history
+from runs.verdict.records import ValuesRead
 from tests.docker import engine
 from tests.support.timing import patient
 from tests.wheels import install_wheels
@@ -210,7 +210,7 @@ async def test_disconnected_adapter_takes_all_its_networks_and_iscsi_does_not_st
 async def test_docker_kill_of_a_host_moves_the_guest_clusters_role(folder: UserFolder) -> None:
     assert folder.up("guest-cluster") == "Orders"
     driver = Compose(folder.projects[0])
-    (guests,) = guest_labs(driver)
+    (guests,) = nested_drivers(driver)
     roles = (await guests.addresses()).vms
     async with Observer(driver) as hosts, Observer(guests) as observer, Probe(roles, interval_s=0.05) as probe:
         assert await probe.until_acknowledged("Orders", 0.0, WAIT_S)

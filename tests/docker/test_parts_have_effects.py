@@ -26,8 +26,8 @@ from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.engine import PROJECT
 from orchestrator.launch.compose_file import ComposeOptions, render
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
-from orchestrator.operate.guest_lab import guest_labs
+from orchestrator.operate.faults import injection
+from orchestrator.operate.nested.drivers import nested_drivers
 from orchestrator.operate.operations import perform
 from runtime.process import ports
 from tests.docker import engine
@@ -152,13 +152,13 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
         await project.until_served()
         await project.shell("docker compose kill switch && docker compose exec -T orchestrator hvc wait Orders")
         await project.shell(f"docker start {NAME}-switch-1 && docker compose exec -T orchestrator hvc wait")
-        (guests,) = guest_labs(project.observer.driver)
-        await asyncio.gather(*(faults.cut(guests, node, ("array",)) for node in ("APP-1", "APP-2")))
+        (guests,) = nested_drivers(project.observer.driver)
+        await asyncio.gather(*(injection.cut(guests, node, ("array",)) for node in ("APP-1", "APP-2")))
         reply = await project.curl()
         assert reply["status"] == 503
         assert "disk" in reply["reason"]
         for node in ("APP-1", "APP-2"):
-            await faults.heal(guests, node)
+            await injection.heal(guests, node)
         await project.until_served()
         await docker("kill", f"{NAME}-array-1")
         assert (await project.curl())["status"] != 200  # the guest node may hang on its own disk, and give no reason

@@ -13,7 +13,7 @@ from frontends.cli import run as hvc
 from model import operations as op
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
 from tests.docker import engine
 from tests.echo_guest import ECHO_IMAGE
@@ -78,7 +78,7 @@ async def test_real_vm_keeps_its_connection_in_a_move_and_its_address_after_a_ki
             await perform(observer, op.Move("DB", target))
             assert await echo(connection, b"moved") == b"moved"
 
-            await faults.kill(driver, target)
+            await injection.kill(driver, target)
             with contextlib.suppress(ConnectionResetError):  # Docker's proxy may turn the reset into an end of file
                 assert await asyncio.wait_for(connection[0].read(), WAIT_S) == b""
 

@@ -22,11 +22,12 @@ from model.history.recorded import RecordedFact, as_recorded
 from model.reply_codes import ReplyNote
 from model.values import replace
 from node.core.interface.effects import Reply
-from orchestrator.observe import causes, routine_events
-from orchestrator.operate import local_luns
+from orchestrator.observe.events import routine_events
+from orchestrator.observe.why import causes
 from orchestrator.operate.requests import _raise_if_refused
-from orchestrator.verdict import records
-from orchestrator.verdict.timeline import RunTimeline
+from orchestrator.operate.storage import local_luns
+from runs.verdict import records
+from runs.verdict.timeline import RunTimeline
 from sim.faults.labs import Plan
 from tests.frontends.difference_cases import OFF, cluster
 from tests.scenarios.files import find, read

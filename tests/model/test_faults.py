@@ -30,7 +30,7 @@ def scenario(keys: str) -> Scenario:
 def handler(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     """Stands in for the handler of running labs."""
     mock = AsyncMock(return_value=OperationResult("injected"))
-    monkeypatch.setattr("orchestrator.operate.faults.inject", mock)
+    monkeypatch.setattr("orchestrator.operate.faults.injection.inject", mock)
     monkeypatch.setattr(LabSelector, "driver", Mock())
     monkeypatch.setattr(commands, "operate", lambda _selector, work: asyncio.run(work(Mock())))
     return mock

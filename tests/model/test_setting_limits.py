@@ -19,7 +19,7 @@ from model.lab.lab_document import document_of
 from model.values import replace
 from model.vms import vm_rules, vm_settings
 from orchestrator.driver.driver import Addresses
-from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.tables.inventory import NOUNS
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.model.lab.samples import VALIDATOR

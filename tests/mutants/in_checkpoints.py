@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from node.core.disk.open_disk import OpenDisk
 from node.core.disk.tasks import DiskTasks
-from node.core.guest.guest import Guest
 from node.core.owner.disk_orders import DiskOrders
 from node.core.owner.groups import Groups
+from node.core.vm.vm_core import VmCore
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
@@ -19,7 +19,7 @@ def checkpoint_is_restored_at_every_start(patch: Patch) -> None:
 @breaks("a VM that is restored starts from its checkpoint")
 def restore_is_skipped(patch: Patch) -> None:
     """A VM boots although its disks have not done the restore."""
-    patch.edit(Guest, "_power_on", "yield from self._restore(start.restore)", "pass")
+    patch.edit(VmCore, "_power_on", "yield from self._restore(start.restore)", "pass")
 
 
 @breaks("no layer is frozen while a write is outstanding")
@@ -46,7 +46,7 @@ def failover_resumes_vm_on_full_volume(patch: Patch) -> None:
 @breaks("a VM resumes once its volume has free space")
 def paused_vm_never_resumes(patch: Patch) -> None:
     """A guest ignores the end of its Paused-Critical state."""
-    patch.edit(Guest, "_dispatch", "self._suspended = suspended", "self._suspended |= suspended")
+    patch.edit(VmCore, "_dispatch", "self._suspended = suspended", "self._suspended |= suspended")
 
 
 @breaks("the cluster learns how much space a disk takes")

@@ -25,8 +25,6 @@ from node.core.disk.channel import Channel
 from node.core.fencing import disk_online
 from node.core.fencing.disk_online import DiskOutcome
 from node.core.fencing.reservation import KeyState, preempt, register, reserve, unregister
-from node.core.guest.interface import Acknowledge
-from node.core.guest.journal_workload import JournalWorkload
 from node.core.interface import procedure
 from node.core.interface.commands import AssignGroup, Command, ReportGroup
 from node.core.interface.effects import StopVm
@@ -37,6 +35,8 @@ from node.core.leader.groups import REPORTED, GroupPlanner
 from node.core.leader.planner import Planner
 from node.core.owner.groups import RETRY_TIMER, Groups, Phase, Run
 from node.core.quorum.lease import QuorumLease
+from node.core.vm.interface import Acknowledge
+from node.core.vm.journal_workload import JournalWorkload
 from san.core import interface
 from san.core.array import Array
 from san.core.interface import Login, Logout

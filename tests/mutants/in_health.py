@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.core.guest.disk_check import DiskChecks
-from node.core.guest.interface import Checked
+from node.core.vm.disk_check import DiskChecks
+from node.core.vm.interface import Checked
 from tests.mutants.patching import Patch, breaks
 
 

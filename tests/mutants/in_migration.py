@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from model.cluster.vocabulary import Instant, NodeId
 from node.core.database.database import Group
-from node.core.guest import journal_workload
-from node.core.guest.guest import Guest
 from node.core.interface.effects import ContinueVm
-from node.core.interface.messages import GuestImage
+from node.core.interface.messages import MemoryImage
 from node.core.migration.source import Migrations, MigrationStage
 from node.core.migration.target import ExpectedVm, Incoming
 from node.core.owner.groups import Groups
+from node.core.vm import journal_workload
+from node.core.vm.vm_core import VmCore
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
@@ -31,7 +31,7 @@ def source_resumes_on_timeout(patch: Patch) -> None:
 @breaks("a paused VM has no write in flight")
 def pause_does_not_wait_for_write(patch: Patch) -> None:
     """A VM reports that it has paused without waiting for its pending write."""
-    patch.edit(Guest, "_pause", "if not self._journal.busy:", "if True:")
+    patch.edit(VmCore, "_pause", "if not self._journal.busy:", "if True:")
 
 
 @breaks("a resumed VM waits for its disk reservation, like a VM that boots")
@@ -46,7 +46,7 @@ def target_resumes_without_reservation(patch: Patch) -> None:
 def stale_memory_image_is_resumed(patch: Patch) -> None:
     """A node keeps the memory of an aborted move and resumes it when it later gets the VM."""
 
-    def take(self: Incoming, group: Group) -> tuple[GuestImage, NodeId] | None:
+    def take(self: Incoming, group: Group) -> tuple[MemoryImage, NodeId] | None:
         held = self.held.get(group.name)
         return (held.image, held.source) if held is not None and held.image is not None else None
 

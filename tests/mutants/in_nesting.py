@@ -8,9 +8,9 @@ from __future__ import annotations
 from model.storage.journal import decode
 from node.core.interface import effects as ef
 from node.core.interface.saved_state import SavedState
-from sim.nested.guest_nodes import GuestNode
 from sim.nested.hosts import HostedVm
 from sim.nested.labs import random_nested
+from sim.nested.nodes import NestedNode
 from sim.nested.run_seed import run_nested
 from sim.nested.world import MARK, NestedLab
 from tests.mutants.patching import Mutant, Patch, applied, breaks
@@ -23,7 +23,7 @@ def guest_node_does_not_wait_for_save(patch: Patch) -> None:
     """A guest node continues while its save is still in flight to the array."""
     real = NestedLab.write
 
-    def write(self: NestedLab, node: GuestNode, saved: SavedState, save: ef.Save) -> None:
+    def write(self: NestedLab, node: NestedNode, saved: SavedState, save: ef.Save) -> None:
         real(self, node, saved, save)
         if node.ticket:
             node.ticket = 0
@@ -38,9 +38,9 @@ def guest_node_loses_last_saves(patch: Patch) -> None:
     """A VM boots with an older state of its node, as if a checkpoint had been applied."""
     real = NestedLab._on_disk
 
-    def on_disk(self: NestedLab, sim: HostedVm, node: GuestNode) -> SavedState:
+    def on_disk(self: NestedLab, sim: HostedVm, node: NestedNode) -> SavedState:
         newest = real(self, sim, node)
-        medium = self.hosts.array.media[sim.guest.trees[0].lun]
+        medium = self.hosts.array.media[sim.core.trees[0].lun]
         found: list[SavedState] = []
         for _, block in sorted(medium.used(range(medium.blocks)).items()):
             record = decode(block)

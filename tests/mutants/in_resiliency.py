@@ -5,10 +5,10 @@ from __future__ import annotations
 from model.cluster.vocabulary import Incarnation, Instant
 from node.core.database.records import Member
 from node.core.disk.interface import Frozen
-from node.core.guest.guest import Guest
-from node.core.guest.interface import Acknowledge
 from node.core.isolation import Isolation
 from node.core.leader.resiliency import Resiliency
+from node.core.vm.interface import Acknowledge
+from node.core.vm.vm_core import VmCore
 from tests.mutants.patching import Patch, breaks
 
 
@@ -38,15 +38,15 @@ def quarantine_never_expires(patch: Patch) -> None:
 @breaks("a record is acknowledged only after it is on disk")
 def paused_vm_acknowledges_writes(patch: Patch) -> None:
     """A VM in Paused-Critical acknowledges writes that it has not completed."""
-    real = Guest._timer
+    real = VmCore._timer
 
-    def timer(self: Guest, name: str) -> None:
+    def timer(self: VmCore, name: str) -> None:
         real(self, name)
         if any(isinstance(effect, Frozen) for effect in self._out):
             first = self._journal.tail.sequence + 1
             self._out.extend(Acknowledge(ticket, first + at) for at, ticket in enumerate(self._journal._flight))
 
-    patch.set(Guest, "_timer", timer)
+    patch.set(VmCore, "_timer", timer)
 
 
 RESILIENCY = (

@@ -13,8 +13,8 @@ from frontends.cli.grammar import GUESSES, KINDS, VERBS, in_documented_form
 from frontends.cli.terminal.options import LabSelector
 from model.errors import Exit
 from model.scenario.faults import interactive_faults
-from orchestrator.observe.array_status import LISTINGS
-from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.tables.array_status import LISTINGS
+from orchestrator.observe.tables.inventory import NOUNS
 from tests.repo.command_tree import commands, options_of
 
 OTHER_GROUPS = {"new", "break", "guests", "settings", "security", "sim", "compose"}

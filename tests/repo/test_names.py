@@ -11,7 +11,7 @@ from tests.repo import tree
 
 pytestmark = [pytest.mark.xdist_group("syntax-trees"), pytest.mark.lint]
 
-OWN_NAMESPACES = ("clients/", "examples/", "orchestrator/observe/json_models.py")
+OWN_NAMESPACES = ("clients/", "examples/", "orchestrator/observe/documents/json_models.py")
 """The HTTP API and its clients publish a type under the name of the value that it presents."""
 
 

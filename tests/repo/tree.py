@@ -11,7 +11,18 @@ from typing import Final
 ROOT: Final = Path(__file__).resolve().parents[2]
 
 # The source folders. All are packages, except `protos`, which contains one.
-IMPORT_ROOTS: Final = ("protos", "model", "node", "san", "orchestrator", "sim", "runtime", "analysis", "frontends")
+IMPORT_ROOTS: Final = (
+    "protos",
+    "model",
+    "node",
+    "san",
+    "orchestrator",
+    "sim",
+    "runs",
+    "runtime",
+    "analysis",
+    "frontends",
+)
 
 _WRITTEN: Final = (*IMPORT_ROOTS, "hvcluster", "clients", "tests", "tools", "docs", ".ci")
 _BY_MAKE_CLIENT: Final = frozenset(

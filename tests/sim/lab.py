@@ -120,7 +120,7 @@ def database(world: CheckedWorld) -> bytes:
 
 def boots(world: CheckedWorld, name: str) -> int:
     """Return how many times the running VM has booted."""
-    (guest,) = (sim.guest for m in world.machines.values() for sim in m.guests.values() if sim.group == name)
+    (guest,) = (sim.core for m in world.machines.values() for sim in m.vms.values() if sim.group == name)
     return guest.boots
 
 

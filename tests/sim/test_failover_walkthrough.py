@@ -30,7 +30,7 @@ def _calls_after_a_kill() -> list[tuple[str, str]]:
     world.start()
     world.run_for(60 * US_PER_S)
     leader = next(machine for machine in world.machines.values() if machine.core.state.leads)
-    (vm,) = leader.guests
+    (vm,) = leader.vms
     leader.kill()
     killed = world.now
     calls: list[tuple[str, str]] = []

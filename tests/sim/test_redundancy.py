@@ -28,7 +28,7 @@ from model.scenario.faults import (
 )
 from model.status import health, redundancy
 from node.core.membership.heartbeats import MAX_MISS_FACTS
-from orchestrator.observe import current_state, node_history
+from orchestrator.observe.why import current_state, node_history
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import cluster_view, lab_state
 from sim.faults.injector import FaultInjector

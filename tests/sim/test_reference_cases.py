@@ -124,7 +124,7 @@ def test_vms_keep_running_if_isolated_node_returns_in_time(victim: int) -> None:
     injector.inject(PartitionNodes(side=(f"HyperV-{victim}",)))
     wait(world, 120)
     alone = world.machines[NodeId(victim)]
-    assert list(alone.guests) == [f"D{victim}"]
+    assert list(alone.vms) == [f"D{victim}"]
     assert alone.core.view(alone.clock()).service is ServiceState.ISOLATED
     injector.inject(HealLinks())
     wait(world, 30)
@@ -148,9 +148,9 @@ def test_isolated_node_turns_off_vms_after_resiliency_period() -> None:
     injector.inject(PartitionNodes(side=("HyperV-3",)))
     alone = world.machines[NodeId(3)]
     wait(world, 12 + 239)
-    assert list(alone.guests) == ["D3"]
+    assert list(alone.vms) == ["D3"]
     wait(world, 20)
-    assert not alone.guests
+    assert not alone.vms
     assert alone.alive
     injector.inject(HealLinks())
     wait(world, 60)
@@ -172,7 +172,7 @@ def test_isolated_node_starts_no_vm() -> None:
     injector.inject(HealLinks(links=("array",)))
     wait(world, 60)
     assert alone.core.view(alone.clock()).service is ServiceState.ISOLATED
-    assert list(alone.guests) == ["D2"]
+    assert list(alone.vms) == ["D2"]
     injector.inject(HealLinks())
     wait(world, 60)
     assert world.checker.problems() == []
@@ -237,7 +237,7 @@ def test_dead_witness_costs_quorum_only_with_static_votes(profile: str) -> None:
     wait(world, 60)
     if profile == "ws2008r2":
         assert {fact.node for fact in world.facts if fact.kind.event_id == 1177} == {1, 2}
-        assert not any(machine.guests for machine in world.machines.values())
+        assert not any(machine.vms for machine in world.machines.values())
         return
     assert Counter(owners(world).keys()) == {"D1": 1, "D2": 1, "D3": 1}
     votes = leader(world).core.state.log.configuration

@@ -341,7 +341,7 @@ def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
     assert machine.monitor.online("R1")
     inject(world, PartitionNodes(side=(machine.name,)))
     wait(world, 30)
-    assert machine.guests
+    assert machine.vms
     assert not machine.monitor.online("R1")
 
 

@@ -14,7 +14,7 @@ from subprocess import CompletedProcess
 from typing import cast
 
 from orchestrator.driver.state import marked
-from orchestrator.observe.json_models import Status
+from orchestrator.observe.documents.json_models import Status
 from runtime.process import qemu
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from model.status.cluster_view import ClusterView
-from orchestrator.observe import records
+from orchestrator.observe.events import records
 from orchestrator.observe.observer import Observer
 from tests.support.timing import DETECTION_S, TIMEOUT_S
 

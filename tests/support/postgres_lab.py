@@ -14,7 +14,7 @@ from orchestrator.clients.postgres import BOOT_S, Writer
 from orchestrator.demos.stage import Owner, owner_in
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
 from tests.programs import IMAGE_BUILDER
 
@@ -45,9 +45,9 @@ class Database:
 
     async def kill_owner(self) -> None:
         owner = await self.owner()
-        await faults.kill(self.observer.driver, owner.name)
+        await injection.kill(self.observer.driver, owner.name)
         await self.observer.until_online_after("DB", owner.fencing_token, BOOT_S)
-        await faults.start(self.observer.driver, owner.name)
+        await injection.start(self.observer.driver, owner.name)
         await self.settled()
 
     async def freeze_owner(self) -> None:
@@ -69,14 +69,14 @@ class Database:
     async def cut_each_path(self) -> None:
         driver, owner = self.observer.driver, await self.owner()
         for path in driver.definition.paths:
-            await faults.cut(driver, owner.name, (f"array:{path}",))
+            await injection.cut(driver, owner.name, (f"array:{path}",))
             await self.client.commits(COMMITS)
-            await faults.heal(driver, owner.name)
+            await injection.heal(driver, owner.name)
             await self.settled()
 
     async def restart_array(self) -> None:
-        await faults.kill(self.observer.driver, "san")
-        await faults.start(self.observer.driver, "san")
+        await injection.kill(self.observer.driver, "san")
+        await injection.start(self.observer.driver, "san")
 
     async def next_node(self) -> str:
         return NODES[(NODES.index((await self.owner()).name) + 1) % len(NODES)]
@@ -94,10 +94,10 @@ class Database:
             lambda now: copies(now) or (now.quorum and owner_in(now, "DB") != source), "the migration", BOOT_S
         )
         victim = source.name if kill_source else target
-        await faults.kill(driver, victim)
+        await injection.kill(driver, victim)
         await self.observer.until(
             lambda now: now.is_settled and not any(row.moving_to for row in now.groups), "the move to end", BOOT_S
         )
-        await faults.start(driver, victim)
+        await injection.start(driver, victim)
         await self.settled()
         return copies(seen)

@@ -26,9 +26,9 @@ from model.status.view import GroupView, NodeView, RouteView, RunView, View
 from model.values import replace
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.columns import Row, by_heading
-from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.documents.columns import Row, by_heading
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.inventory import NOUNS
 
 REASON = "no heartbeats from node 1 are reaching node 2; fewest groups (0), lowest id among HyperV-2 and HyperV-3"
 ONLINE = tuple(replace(resource, state=ResourceState.ONLINE) for resource in CoreGroups().resources)

@@ -14,7 +14,7 @@ from model import operations as op
 from model.lab.lab_file import parse
 from model.scenario.actions import Submit
 from model.scenario.faults import CutArray, HideLun
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from tests.support.timing import TIME_SCALE
 from tools.bench.agreement.compare import Observed, disagreement, followers
 from tools.bench.agreement.labs import random_cases, random_lab
@@ -54,8 +54,8 @@ async def test_what_if_knows_which_of_two_nodes_has_the_vote(tmp_path: Path) -> 
     assert [outcome.quorum for outcome in assessed.outcomes] == [False, True]
     async with real_lab(lab, tmp_path, TIME_SCALE) as real:
         observer = real.cluster.observer
-        await faults.leave(observer, "A", None)
-        await faults.start(observer.driver, "A")
+        await injection.leave(observer, "A", None)
+        await injection.start(observer.driver, "A")
         await observer.until_healthy(60)
         await real.cluster.injector.inject(Submit(op.Move("D1")))
         await observer.until(lambda now: "D1" in now.running(lab.nodes[0].id), "D1 on A", 60)

@@ -17,7 +17,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from model.errors import Exit, Failure
-from orchestrator.verdict.writes import ReadBackResult
+from runs.verdict.writes import ReadBackResult
 from tests.mutants import stored
 from tools.bench import __main__ as bench
 from tools.bench import harness, labs, model_check, mutants

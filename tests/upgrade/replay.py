@@ -24,9 +24,9 @@ from node.core.interface.messages import Entry
 from node.core.interface.procedure import ScsiBatch
 from node.core.interface.saved_state import RaftSnapshot, SavedState
 from node.core.quorum import disk_arbitration
-from node.guest.program_disks import NODE_JOURNAL_BLOCKS
 from node.state.store import Store
 from node.state.vm_disk_store import SystemDisk
+from node.vm.program_disks import NODE_JOURNAL_BLOCKS
 from orchestrator.disks.saved_lun import open_lun
 from orchestrator.disks.stored_disk import DiskReader
 from orchestrator.driver import stored

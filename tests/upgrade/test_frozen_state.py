@@ -39,9 +39,9 @@ from orchestrator.driver.applied import EditedLab
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.launch import launcher, project_upgrade
 from orchestrator.launch.compose_file import CHECKSUM, FORMAT_PART
-from orchestrator.observe import records
-from orchestrator.verdict.history import read_history
-from orchestrator.verdict.judge import judge
+from orchestrator.observe.events import records
+from runs.verdict.history import read_history
+from runs.verdict.judge import judge
 from san.target.backing_store import Media
 from tests.support.hvc import Hvc
 

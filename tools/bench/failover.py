@@ -17,7 +17,7 @@ from orchestrator.clients.probe import Probe
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.requests import send
 
 from . import floor
@@ -35,7 +35,7 @@ async def timed_kill(driver: Driver, observer: Observer, probe: Probe, victim: N
     fencing_tokens = {group.name: group.fencing_token for group in (await healthy_status(observer)).groups}
     await asyncio.sleep(QUIET_S)
     killed_us = now_us()
-    await faults.kill(driver, driver.definition.node_name(victim))
+    await injection.kill(driver, driver.definition.node_name(victim))
 
     def all_online(now: Snapshot) -> bool:
         return now.best is not None and all(
@@ -69,7 +69,7 @@ async def one_failover(driver: Driver, observer: Observer, probe: Probe, victim:
     away = [group.name for group in (await healthy_status(observer)).groups if group.owner != victim]
     await asyncio.gather(*(send(observer, op.Move(name, str(victim), "shutdown")) for name in away))
     phases = await timed_kill(driver, observer, probe, victim)
-    await faults.start(driver, driver.definition.node_name(victim))
+    await injection.start(driver, driver.definition.node_name(victim))
     return phases
 
 

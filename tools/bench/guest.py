@@ -15,7 +15,7 @@ from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.clients.probe import Probe
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.operate.nested.drivers import LocalNestedDriver
 
 from .failover import PROBE_S, timed_kill
 from .harness import BenchRun, entry, option
@@ -52,7 +52,7 @@ def _lab(guests: int, time_scale: float) -> Lab:
 async def command(run: BenchRun, kills: int, time_scale: float) -> None:
     for guests in (3, 2):
         async with running(_lab(guests, time_scale), run.folder) as driver:
-            cluster = GuestLab(driver.directory.guest("GUESTS"))
+            cluster = LocalNestedDriver(driver.directory.guest("GUESTS"))
             async with Observer(cluster) as observer:
                 await healthy_status(observer)
                 async with Probe((await cluster.addresses()).vms, PROBE_S, write=False) as probe:

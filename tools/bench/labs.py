@@ -23,7 +23,7 @@ from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
-from orchestrator.verdict.writes import ReadBackResult
+from runs.verdict.writes import ReadBackResult
 from runtime.process import parent, ready
 
 DEADLINE_S: Final = 60.0

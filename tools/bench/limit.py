@@ -66,7 +66,7 @@ class LargeLab:
     def kill(self) -> set[NodeId]:
         """Kill the follower with the most VMs."""
         followers = (m for m in self.world.machines.values() if m is not self.leader)
-        return self._kill([max(followers, key=lambda m: len(m.guests))])
+        return self._kill([max(followers, key=lambda m: len(m.vms))])
 
     def storm(self) -> set[NodeId]:
         """Kill half of the hosts, including the leader. The survivors need the witness."""
@@ -76,7 +76,7 @@ class LargeLab:
     def flap(self, minutes: int) -> set[NodeId]:
         """Partition the rack with the most VMs from the other hosts once a minute. It can still reach the array."""
         world = self.world
-        nodes = sorted(world.machines, key=lambda node: -len(world.machines[node].guests))
+        nodes = sorted(world.machines, key=lambda node: -len(world.machines[node].vms))
         size = max(1, len(nodes) // RACKS)
         for minute in range(minutes):
             away_s = CUTS_S[minute % len(CUTS_S)]

@@ -26,7 +26,7 @@ from model.status.view import View
 from orchestrator.driver.driver import Driver
 from orchestrator.launch import compose_project
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import cluster_view
 from sim.faults.injector import FaultInjector
@@ -83,7 +83,7 @@ class MeasuredNodes:
         self._session = session
 
     async def inject(self, fault: Fault) -> None:
-        await faults.inject(fault, self._observer.driver)
+        await injection.inject(fault, self._observer.driver)
 
     async def write_ms(self) -> float:
         began = time.monotonic()

@@ -27,16 +27,16 @@ from qemu.qmp import QMPClient
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.lab import lab_file
-from node.guest.qemu_migration import prepare_migration
+from node.vm.qemu.migration import prepare_migration
 from orchestrator.clients.postgres import BOOT_S, Writer, run_in_guest
 from orchestrator.demos.stage import owner_in
 from orchestrator.disks.stored_disk import reading
 from orchestrator.driver.driver import Address
 from orchestrator.images import plain_qemu, postgres, programs, vhd_file
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
-from orchestrator.operate.vm_disk import choose_disks, locate_disks
+from orchestrator.operate.storage.vm_disk import choose_disks, locate_disks
 from runtime.process import ports, qemu
 
 from .harness import BenchRun, entry, option, progress, require
@@ -158,7 +158,7 @@ async def fail_over(run: BenchRun, observer: Observer, client: Writer, crashed: 
     async with client.writing():
         await client.commits(COMMITS)
         killed_us = now_us()
-        await faults.kill(observer.driver, owner.name)
+        await injection.kill(observer.driver, owner.name)
         with vhd_file.new(crashed) as descriptor:
             async with reading(observer, disk) as reader:
                 os.ftruncate(descriptor, reader.tree.blocks * BLOCK_BYTES)
@@ -170,7 +170,7 @@ async def fail_over(run: BenchRun, observer: Observer, client: Writer, crashed: 
     detected_us = times_us(await observer.all_facts(), killed_us, "NODE_UNREACHABLE", peer=str(owner.node))[0]
     run.check(copied_us < detected_us, "the failover began during the copy of the disk; increase --detection")
     run.sample(IN_LAB, recovery_s=committed - detected_us / 1e6)
-    await faults.start(observer.driver, owner.name)
+    await injection.start(observer.driver, owner.name)
     await observer.until_healthy(BOOT_S)
 
 

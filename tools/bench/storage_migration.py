@@ -31,7 +31,7 @@ from orchestrator.clients.probe import Probe
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
-from orchestrator.operate.vm_disk import session
+from orchestrator.operate.storage.vm_disk import session
 
 from .harness import BenchRun, entry, option
 from .labs import DEADLINE_S, make_lab, now_us, running, times_us

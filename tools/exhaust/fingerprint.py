@@ -31,7 +31,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.world.array import ArrayPath, SimArray
 from sim.world.machine import Machine
 from sim.world.network import SimulatedNetwork
-from sim.world.vm import Clients, SimGuest
+from sim.world.vm import Clients, SimulatedVm
 
 from .pending import is_timer, link_of
 
@@ -56,7 +56,7 @@ _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
     Timing: lambda _: "timing",
     Machine: lambda machine: ("machine", machine.node),
     ArrayPath: lambda link: ("path", link.node, link.path),
-    SimGuest: lambda sim: ("vm", sim.group, sim.fencing_token),
+    SimulatedVm: lambda sim: ("vm", sim.group, sim.fencing_token),
 }
 """Types encoded by name when referenced, because their contents are encoded separately or never change."""
 
@@ -69,7 +69,7 @@ _DERIVED: Final = frozenset(
 _IGNORED: Final = _PAST | _TABLES | _TIMES | _DERIVED
 """Omitted attributes: statistics, constant tables, arrival times (which the search chooses) and caches."""
 
-_OPENED: Final = frozenset({"saved", "guests", "links", "core"})
+_OPENED: Final = frozenset({"saved", "vms", "links", "core"})
 """Machine attributes that are encoded separately."""
 
 
@@ -129,7 +129,7 @@ def _machine(machine: Machine) -> Plain:
     if not machine.alive:
         return machine.node, disk, machine.run_id, machine.died_at
     guests = tuple(
-        (sim.fencing_token, plain(sim.timers, memo), _contents(sim.guest)) for _, sim in sorted(machine.guests.items())
+        (sim.fencing_token, plain(sim.timers, memo), _contents(sim.core)) for _, sim in sorted(machine.vms.items())
     )
     links = tuple(_contents(link) for _, link in sorted(machine.links.items()))
     rest = {name: value for name, value in vars(machine).items() if name not in _OPENED | _IGNORED}

@@ -12,7 +12,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.world.array import ArrayPath
 from sim.world.machine import Machine
 from sim.world.simulation import Due
-from sim.world.vm import SimGuest
+from sim.world.vm import SimulatedVm
 
 TIMERS: Final = frozenset({"_due", "_watch", "connect", "_append", "_release_held"})
 DELIVERIES: Final = frozenset(
@@ -62,7 +62,7 @@ def idle(world: CheckedWorld, entry: Due) -> bool:
     if name == "_due" and isinstance(owner, Machine):
         run_id, timer, at = arguments
         return bool(run_id != owner.run_id or owner._pending.get(timer) != at)
-    if name == "_due" and isinstance(owner, SimGuest):
+    if name == "_due" and isinstance(owner, SimulatedVm):
         timer, at = arguments
         return owner._over or owner.timers.get(timer) != at
     if isinstance(owner, ArrayPath):
@@ -81,7 +81,7 @@ def touched(world: CheckedWorld, entry: Due) -> frozenset[object]:
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Machine):
         return frozenset({owner.node})
-    if isinstance(owner, SimGuest):
+    if isinstance(owner, SimulatedVm):
         return frozenset({owner._machine.node})
     if isinstance(owner, ArrayPath):
         return frozenset({owner.node} if name == "_results_arrive" else {owner.node, "array"})
@@ -102,7 +102,7 @@ def describe(entry: Due) -> str:
         return f"node {owner.node}, path {owner.path}: {what}"
     if isinstance(owner, Machine):
         return f"node {owner.node}: " + (f"timer {arguments[1]}" if name == "_due" else name)
-    if isinstance(owner, SimGuest):
+    if isinstance(owner, SimulatedVm):
         what = f"timer {arguments[0]}" if name == "_due" else name
         return f"VM {owner.group}, fencing token {owner.fencing_token}: {what}"
     if name == "_received":

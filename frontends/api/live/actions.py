@@ -20,9 +20,12 @@ from model.operations import OPERATIONS, Operation
 from model.scenario.faults import Fault, interactive_faults, request_key
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults, nodes, rolling_update, volumes, whole_cluster
+from orchestrator.operate.cluster import nodes
 from orchestrator.operate.done import OperationResult, Wait
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
+from orchestrator.operate.procedures import rolling_update, whole_cluster
+from orchestrator.operate.storage import volumes
 
 _INJECTED: Final = {"observer", "driver", "progress"}
 """Parameters that the server supplies. They are not part of the request body."""
@@ -59,7 +62,7 @@ def _of_definition(kind: type[Operation | Fault]) -> Action:
         wait_s = values.pop("wait_s", None)
         action = kind.from_values({offered[key].name: value for key, value in values.items()})
         if isinstance(action, Fault):
-            return await faults.inject(action, observer.driver, observer)
+            return await injection.inject(action, observer.driver, observer)
         return await perform(observer, action, wait_s)
 
     return Action(kind.NAME, kind.SPEC.tag, kind.description(), _model(kind.NAME, fields), run)
@@ -99,8 +102,10 @@ def _field(hint: Any, default: Any, description: str | None = None) -> tuple[Any
 _ACTIONS: Final = (
     *map(_of_definition, interactive_faults().values()),
     *map(_of_definition, OPERATIONS.values()),
-    _of_function("clear-quarantine", "node", faults.clear_quarantine),  # replaces the operation, to start the node too
-    _of_function("restart", "node", faults.restart),
+    _of_function(
+        "clear-quarantine", "node", injection.clear_quarantine
+    ),  # replaces the operation, to start the node too
+    _of_function("restart", "node", injection.restart),
     _of_function("clear-node", "node", nodes.clear),
     _of_function("resume-vm", "group", volumes.resume_vm),
     _of_function("stop-cluster", "cluster", whole_cluster.stop_cluster),

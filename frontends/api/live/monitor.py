@@ -34,14 +34,15 @@ from orchestrator.driver.engine import PROXY_SOCKET
 from orchestrator.driver.engine_proxy import responds
 from orchestrator.driver.in_container import InContainer
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe import json_models, json_views, records
-from orchestrator.observe.feed import RETRY_S, FactFeed
+from orchestrator.observe.documents import json_models, json_views
+from orchestrator.observe.events import records
+from orchestrator.observe.events.feed import RETRY_S, FactFeed
 from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
-from orchestrator.operate.guest_lab import guest_labs
-from orchestrator.operate.guest_power import reporting_power_cuts
-from orchestrator.operate.lab_health import for_guest_cluster, with_guests
+from orchestrator.operate.nested.drivers import nested_drivers
+from orchestrator.operate.nested.lab_health import for_guest_cluster, with_guests
+from orchestrator.operate.vms.guest_power import reporting_power_cuts
 
 TIMED_FAULTS: Final = ("kill", "freeze")
 """Actions that stop a process immediately, so the time of the action is the exact start of the failover."""
@@ -486,7 +487,7 @@ class LabMonitor:
             self.has_tried.set()
             try:
                 async with asyncio.TaskGroup() as group:
-                    tasks = [group.create_task(lab.follow_guest(driver)) for driver in guest_labs(lab.driver)]
+                    tasks = [group.create_task(lab.follow_guest(driver)) for driver in nested_drivers(lab.driver)]
                     if isinstance(lab.driver, InContainer):
                         tasks.append(group.create_task(self._end_when_engine_returns()))
                     await lab.follow()

@@ -75,7 +75,7 @@ class BackgroundRun:
     async def report(self) -> str:
         """Return the page of `hvc chaos --html`. It is rendered only once. Raises Failure as `result` does."""
         from orchestrator.chaos.html_report import render
-        from orchestrator.verdict.history import read_history
+        from runs.verdict.history import read_history
 
         verdict = self.result().verdict
         if self._report is None:

@@ -17,7 +17,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.cluster.votes import majority
 from model.lab.lab import votes_at_start
 from model.storage.space import initial_space
-from orchestrator.observe import json_models, json_views
+from orchestrator.observe.documents import json_models, json_views
 from orchestrator.observe.snapshot import Snapshot
 
 UNKNOWN = "unknown"

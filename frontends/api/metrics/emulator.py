@@ -12,9 +12,9 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, VolumeState
 from model.history.facts import FactKind
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.inventory import volume_state
-from orchestrator.observe.json_views import members
+from orchestrator.observe.documents.json_views import members
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.inventory import volume_state
 
 from .counters import FactCounters
 

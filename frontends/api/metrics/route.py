@@ -16,7 +16,7 @@ from prometheus_client.exposition import choose_encoder
 from frontends.api.live.monitor import LabMonitor, LiveLab
 from frontends.api.metrics import emulator, windows_exporter
 from frontends.api.metrics.counters import FactCounters
-from orchestrator.observe.json_views import lun_use
+from orchestrator.observe.documents.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
 
 

@@ -17,12 +17,9 @@ from model.cluster.properties import supports_sites
 from model.cluster.resources import PHYSICAL_DISK, ResourcePolicy
 from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, ResourceState
-from orchestrator.observe.inventory import (
-    core_resource,
-    witness_name,
-)
-from orchestrator.observe.json_views import group_state, group_type, members, node_state, resource_state
+from orchestrator.observe.documents.json_views import group_state, group_type, members, node_state, resource_state
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.inventory import core_resource, witness_name
 
 Labels: TypeAlias = Mapping[str, str]
 Values: TypeAlias = Mapping[str, float]

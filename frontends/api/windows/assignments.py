@@ -15,7 +15,7 @@ from model.cluster.resources import VIRTUAL_MACHINE
 from model.cluster.vocabulary import MoveKind, OfflineAction
 from model.errors import Exit, Failure, not_emulated
 from model.formats.toml_groups import to_toml
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 
 from .differences.actions import perform_reporting, reporting
 from .enums import NONE
@@ -300,4 +300,4 @@ async def _assign_service(view: WindowsView, target: Object, values: Mapping[str
     if "status" in changes and (changes["status"] == RUNNING) != has_process:
         observer = view.lab.observer
         async with reporting(view.lab, "stop" if has_process else "start", {"name": view.host.name}):
-            await (faults.stop if has_process else faults.start_and_report)(observer, view.host.name)
+            await (injection.stop if has_process else injection.start_and_report)(observer, view.host.name)

@@ -9,7 +9,7 @@ from xml.sax.saxutils import escape
 
 from model.cluster import identity
 from model.cluster.resources import PHYSICAL_DISK
-from orchestrator.observe import inventory
+from orchestrator.observe.tables import inventory
 
 from . import cluster, hyperv
 from .host.storage import label_of, luns_in_use

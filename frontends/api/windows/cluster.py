@@ -15,9 +15,10 @@ from model.cluster.policy import Policy
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, VIRTUAL_MACHINE
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES
-from orchestrator.observe import inventory, json_models
-from orchestrator.observe.columns import Row
-from orchestrator.observe.json_views import members
+from orchestrator.observe.documents import json_models
+from orchestrator.observe.documents.columns import Row
+from orchestrator.observe.documents.json_views import members
+from orchestrator.observe.tables import inventory
 
 from . import enums, file_servers, parameters
 from .disk_setup import setup_of

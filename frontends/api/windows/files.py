@@ -29,11 +29,11 @@ from orchestrator.disks.local_disks import reading_by_path
 from orchestrator.disks.percent import no_percent
 from orchestrator.disks.stored_disk import DiskReader
 from orchestrator.images.vhd_file import as_fixed_vhd
-from orchestrator.observe import inventory
-from orchestrator.observe.disk_tables import ListedVhd, listed_vhds
+from orchestrator.observe.documents.disk_tables import ListedVhd, listed_vhds
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.register_vm import access_of_vm, free_name, register
-from orchestrator.operate.vm_disk import choose_disks
+from orchestrator.observe.tables import inventory
+from orchestrator.operate.procedures.register_vm import access_of_vm, free_name, register
+from orchestrator.operate.storage.vm_disk import choose_disks
 from orchestrator.trust import TrustRequest, require
 
 from .file_systems import file_systems

@@ -22,11 +22,12 @@ from model.errors import Exit, Failure
 from model.history.recorded import RecordedFact
 from model.lab.windows import Windows
 from orchestrator.driver.driver import Addresses
-from orchestrator.observe import inventory, records
 from orchestrator.observe.client_check import CheckStage
-from orchestrator.observe.columns import Row, by_heading
+from orchestrator.observe.documents.columns import Row, by_heading
+from orchestrator.observe.events import records
 from orchestrator.observe.observer import POLL_RETRIES, RETRY_S
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables import inventory
 
 from . import history
 from .errors import NO_CLUSTER, NO_HOST, NO_SERVICE

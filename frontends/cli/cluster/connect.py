@@ -18,7 +18,7 @@ from frontends.cli.terminal.options import LabSelector, current_driver, lab_opti
 from model.errors import Failure
 
 if TYPE_CHECKING:
-    from orchestrator.operate.serial_console import SerialConsole
+    from orchestrator.operate.vms.serial_console import SerialConsole
 
 POLL_S: Final = 0.05
 DETACH: Final = b"\x1d"
@@ -46,7 +46,7 @@ def connect(vm: str, log_only: bool, selector: LabSelector) -> None:
 
     async def work() -> None:
         from orchestrator.observe.observer import Observer
-        from orchestrator.operate.serial_console import SerialConsole
+        from orchestrator.operate.vms.serial_console import SerialConsole
 
         async with Observer(driver) as observer:
             console = SerialConsole(observer, vm)

@@ -35,7 +35,7 @@ def exec_(vm: str, command: tuple[str, ...], no_input: bool, selector: LabSelect
     hvc exec DB -- cat /var/log/app.log > app.log
     """
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate.guest_commands import MAX_INPUT_BYTES, GuestCommandResult, run_in_guest
+    from orchestrator.operate.vms.guest_commands import MAX_INPUT_BYTES, GuestCommandResult, run_in_guest
 
     driver = current_driver(selector)
     has_input = not no_input and sys.stdin is not None and not sys.stdin.isatty()

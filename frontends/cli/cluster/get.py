@@ -25,7 +25,7 @@ from orchestrator.driver.known_layout import find_listed
 from . import logs
 
 if TYPE_CHECKING:
-    from orchestrator.observe.columns import Column, Row
+    from orchestrator.observe.documents.columns import Column, Row
     from orchestrator.observe.snapshot import Snapshot
 
 
@@ -82,7 +82,7 @@ def _command(noun: str, kind: ObjectKind) -> click.Command:
 
 async def _snapshot(driver: Driver) -> tuple[Snapshot, Addresses]:
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate.lab_health import lab_snapshot
+    from orchestrator.operate.nested.lab_health import lab_snapshot
 
     async with Observer(driver) as observer:
         return await lab_snapshot(observer), await driver.addresses()
@@ -91,7 +91,7 @@ async def _snapshot(driver: Driver) -> tuple[Snapshot, Addresses]:
 def _show(
     noun: str, names: tuple[str, ...], filters: tuple[str, ...], form: str, snapshot: Snapshot, addresses: Addresses
 ) -> int:
-    from orchestrator.observe.inventory import NOUNS
+    from orchestrator.observe.tables.inventory import NOUNS
 
     kind = NOUNS[noun]
     if kind.needs_cluster and snapshot.definition.bare and not snapshot.replies:
@@ -160,8 +160,8 @@ def _array_command(noun: str, summary: str) -> click.Command:
     @_JSON
     @lab_options
     def command(form: str, as_json: bool, selector: LabSelector) -> None:
-        from orchestrator.observe import array_status
         from orchestrator.observe.observer import Observer
+        from orchestrator.observe.tables import array_status
 
         async def work() -> str:
             async with Observer(selector.driver()) as observer:

@@ -30,7 +30,7 @@ from orchestrator.driver.state import ProcessRole, ProcessState
 
 if TYPE_CHECKING:
     from model.history.events import ClusterEvent
-    from orchestrator.observe.records import Records
+    from orchestrator.observe.events.records import Records
 
 _CHANNELS = {"SYSTEM": "System", "OPERATIONAL": "Operational", "VMMS": "VMMS", "HA": "HA"}
 _NODES = click.option(
@@ -59,7 +59,7 @@ def _note_unread(nodes: Iterable[str]) -> None:
 
 async def _read_records(driver: Driver) -> Records:
     """Read every node's log. Raises Failure if none is readable."""
-    from orchestrator.observe import records
+    from orchestrator.observe.events import records
     from orchestrator.observe.observer import Observer
 
     async with Observer(driver) as observer:
@@ -82,7 +82,7 @@ def now_us() -> int:
 
 def _begin_us(since: str | None) -> int:
     """Return the time that `--since` stands for. Raises Failure USAGE."""
-    from orchestrator.observe.logs import since_us
+    from orchestrator.observe.events.logs import since_us
 
     begin = 0 if since is None else since_us(since, now_us())
     if begin is None:
@@ -118,7 +118,7 @@ def get_log(
     hvc get log --node HyperV-2 --since 5m
     hvc get log --destination .        writes HyperV-1_cluster.log, ...
     """
-    from orchestrator.observe import logs as cluster_log
+    from orchestrator.observe.events import logs as cluster_log
 
     begin = _begin_us(since)
 
@@ -183,8 +183,8 @@ def event(
     hvc get event --id 1135 --since 1h
     hvc get event --channel Operational --last 20
     """
-    from orchestrator.observe import logs as event_log
-    from orchestrator.observe.logs import stamp
+    from orchestrator.observe.events import logs as event_log
+    from orchestrator.observe.events.logs import stamp
 
     for number in ids:
         if number not in EVENTS:
@@ -301,10 +301,10 @@ class _LogFilter:
 
 async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, last: int | None, form: str) -> None:
     from orchestrator.driver.local import Local
-    from orchestrator.observe.merged_log import MergedLog
+    from orchestrator.observe.events.merged_log import MergedLog
+    from orchestrator.observe.events.records import as_model
     from orchestrator.observe.observer import Observer
-    from orchestrator.observe.records import as_model
-    from orchestrator.operate.lab_health import guest_clusters
+    from orchestrator.operate.nested.lab_health import guest_clusters
 
     def new_lines() -> Iterator[str]:
         for fact, cluster in merged.new_facts():
@@ -350,7 +350,7 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, last: 
 
 
 def _event_line(main_event: ClusterEvent, selected: ClusterDefinition) -> str:
-    from orchestrator.observe.logs import stamp
+    from orchestrator.observe.events.logs import stamp
 
     place = main_event.place(selected)
     return f"{stamp(main_event.fact.wall_us, form='%H:%M:%S')} {main_event.source:<8}  {place}{main_event.text}"
@@ -381,8 +381,8 @@ def journal(lun: int | None, refused: bool, conflicts: bool, selector: LabSelect
     """
 
     async def work(driver: Driver) -> None:
-        from orchestrator.observe import array_status
         from orchestrator.observe.observer import Observer
+        from orchestrator.observe.tables import array_status
 
         async with Observer(driver) as observer:
             rows = [row for row in await observer.journal() if lun is None or row.lun == lun]

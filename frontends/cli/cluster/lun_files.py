@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from model.storage.catalog import ListedDisk
     from model.storage.catalog_format import LunContents
     from orchestrator.disks.saved_lun import SavedLun
-    from orchestrator.observe.columns import Row
+    from orchestrator.observe.documents.columns import Row
 
 LUN_FILE = click.argument("lun_file", metavar="LUNFILE", type=click.Path(path_type=Path))
 

@@ -83,7 +83,7 @@ def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None
     hvc update
     """
 
-    from orchestrator.operate import rolling_update
+    from orchestrator.operate.procedures import rolling_update
 
     async def work(observer: Observer) -> OperationResult:
         if dry_run:
@@ -202,7 +202,7 @@ def clear(name: str, force: bool, selector: LabSelector) -> None:
     hvc node clear HyperV-3
     hvc add node HyperV-3
     """
-    from orchestrator.operate import nodes
+    from orchestrator.operate.cluster import nodes
 
     operate(selector, lambda observer: nodes.clear(observer, name, force))
 

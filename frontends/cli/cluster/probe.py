@@ -16,9 +16,9 @@ from model.formats.counts import count
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Driver
-    from orchestrator.verdict.gaps import ClientStats, Gap
-    from orchestrator.verdict.judge import RunVerdict
-    from orchestrator.verdict.writes import ReadBackResult
+    from runs.verdict.gaps import ClientStats, Gap
+    from runs.verdict.judge import RunVerdict
+    from runs.verdict.writes import ReadBackResult
 
 
 @click.command()
@@ -47,9 +47,9 @@ def probe(
     driver = current_driver(selector)
 
     async def work() -> int:
-        from orchestrator.operate.groups import group_name
-        from orchestrator.verdict.judge import EXIT_STATUSES
-        from orchestrator.verdict.report import describe_check
+        from orchestrator.operate.vms.groups import group_name
+        from runs.verdict.judge import EXIT_STATUSES
+        from runs.verdict.report import describe_check
 
         addresses = (await driver.addresses()).vms
         real = driver.definition.real_vms

@@ -55,8 +55,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
     async def work(driver: Driver) -> int:
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.snapshot import unverified_note
-        from orchestrator.operate.lab_health import lab_snapshot, lab_status, until_lab_healthy
-        from orchestrator.operate.unused_data import with_unused_data
+        from orchestrator.operate.nested.lab_health import lab_snapshot, lab_status, until_lab_healthy
+        from orchestrator.operate.storage.unused_data import with_unused_data
 
         if watch:
             await _watch(selector, driver, show_all=show_all)
@@ -99,8 +99,8 @@ async def _watch(selector: LabSelector, driver: Driver, *, show_all: bool) -> No
 
     from model.values import replace
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate.lab_health import lab_snapshot
-    from orchestrator.operate.unused_data import with_unused_data
+    from orchestrator.operate.nested.lab_health import lab_snapshot
+    from orchestrator.operate.storage.unused_data import with_unused_data
 
     surveyed: Snapshot | None = None
     async with Observer(driver) as observer:
@@ -134,7 +134,7 @@ def wait(vms: tuple[str, ...], timeout: float | None, as_json: bool, selector: L
     hvc start HyperV-1 && hvc wait       wait for full recovery
     """
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate import whole_cluster
+    from orchestrator.operate.procedures import whole_cluster
 
     async def work() -> whole_cluster.ServedGroups:
         async with Observer(selector.driver()) as observer:

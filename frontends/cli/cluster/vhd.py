@@ -20,7 +20,7 @@ from model.errors import Exit, Failure
 from model.formats.sizes import parse_size
 from model.formats.wording import describe_size
 from orchestrator import safe_output
-from orchestrator.observe.columns import columns
+from orchestrator.observe.documents.columns import columns
 from runtime.process import loop
 
 if TYPE_CHECKING:

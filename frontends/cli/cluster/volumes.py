@@ -46,7 +46,7 @@ def resume(vm: str, selector: LabSelector) -> None:
     \b
     hvc volume resume D1
     """
-    from orchestrator.operate import volumes
+    from orchestrator.operate.storage import volumes
 
     operate(selector, lambda observer: volumes.resume_vm(observer, vm))
 

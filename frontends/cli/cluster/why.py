@@ -48,7 +48,7 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
     hvc why D1 --fencing-token 2
     hvc why HyperV-1
     """
-    from orchestrator.operate.lab_health import find_in_lab
+    from orchestrator.operate.nested.lab_health import find_in_lab
 
     driver = current_driver(selector)
     if not fencing_token and name.lower() not in map(str.lower, _names_in(driver.definition)):
@@ -86,8 +86,9 @@ def _print_process(name: str, process: LabMember, *, as_json: bool) -> None:
 
 
 async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_json: bool) -> None:
-    from orchestrator.observe import explanation, json_models
+    from orchestrator.observe.documents import json_models
     from orchestrator.observe.observer import Observer
+    from orchestrator.observe.why import explanation
 
     try:
         async with Observer(driver) as observer:
@@ -119,9 +120,10 @@ async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_js
 
 async def _list_changes(driver: Driver, name: str, *, as_json: bool) -> None:
     """Print the present state and the latest changes of a node or a core group."""
-    from orchestrator.observe import core_history, node_history, records
-    from orchestrator.observe.logs import stamp
+    from orchestrator.observe.events import records
+    from orchestrator.observe.events.logs import stamp
     from orchestrator.observe.observer import Observer
+    from orchestrator.observe.why import core_history, node_history
 
     async with Observer(driver) as observer:
         found, snapshot = await records.read(observer), await observer.snapshot()

@@ -25,7 +25,7 @@ from runtime.process import loop
 if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosOptions, ChaosResult
     from orchestrator.driver.driver import Driver
-    from orchestrator.verdict.judge import RunVerdict
+    from runs.verdict.judge import RunVerdict
 
 MINUTES: Final = FiniteRange(min=0, max=120, min_open=True)
 _COLOURS: Final = {"passed": "green", "failed": "red", "inconclusive": "yellow", "not checked": "bright_black"}
@@ -187,9 +187,9 @@ def _run_and_report(
     as_json: bool,
 ) -> int:
     from orchestrator.chaos.html_report import render
-    from orchestrator.verdict.history import read_history
-    from orchestrator.verdict.judge import EXIT_STATUSES
-    from orchestrator.verdict.report import junit_cases, verdict_document
+    from runs.verdict.history import read_history
+    from runs.verdict.judge import EXIT_STATUSES
+    from runs.verdict.report import junit_cases, verdict_document
 
     assert options.history is not None, "the command always keeps it"
     with junit_report(junit, "hvc chaos") as cases:
@@ -280,7 +280,7 @@ def _save_schedule(path: Path, result: ChaosResult) -> None:
 
 
 def _print_verdict(verdict: RunVerdict) -> None:
-    from orchestrator.verdict.report import context_lines, note_lines
+    from runs.verdict.report import context_lines, note_lines
 
     rows: list[dict[str, Any]] = []
     for row in verdict.timeline.downtime_by_kind():

@@ -48,9 +48,9 @@ from orchestrator.launch import (
 from orchestrator.launch.compose_file import ComposeOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.guest_lab import guest_labs
-from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
-from orchestrator.operate.unused_data import with_unused_data
+from orchestrator.operate.nested.drivers import nested_drivers
+from orchestrator.operate.storage.unused_data import with_unused_data
+from orchestrator.operate.vms.guest_power import power_cuts_at_stop, shut_down_guests
 from orchestrator.trust import remember, require
 
 from .edits import (
@@ -344,7 +344,7 @@ async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
         snapshot = await with_unused_data(observer, await observer.snapshot(retry=True))
     addresses = await driver.addresses()
     lines = []
-    for guests in guest_labs(driver):
+    for guests in nested_drivers(driver):
         roles = (await guests.addresses()).as_published()
         lines += [f"{role} in {guests.definition.name}, serving http://{at}/" for role, at in roles.vms.items()]
     for console in (await driver.published("console")).values():

@@ -39,7 +39,7 @@ from model.scenario.link_changes import require_links
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 
 _EXPLAINED: Final = {
     Ref.PROCESS: "NAME",
@@ -56,11 +56,11 @@ _FaultT = TypeVar("_FaultT", bound=TargetedFault)
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
     """Inject a fault into the selected lab and print the result. Raises Failure."""
-    print_result(selector, asyncio.run(faults.inject(fault, selector.driver())))
+    print_result(selector, asyncio.run(injection.inject(fault, selector.driver())))
 
 
 def _inject_observed(selector: LabSelector, fault: Fault) -> None:
-    operate(selector, lambda observer: faults.inject(fault, observer.driver, observer))
+    operate(selector, lambda observer: injection.inject(fault, observer.driver, observer))
 
 
 async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
@@ -162,7 +162,7 @@ def _start(
 
 def _start_one(selector: LabSelector, fault: StartProcess, *, clear_quarantine: bool) -> None:
     if clear_quarantine:
-        operate(selector, lambda observer: faults.clear_quarantine(observer, fault.target, fault.mode))
+        operate(selector, lambda observer: injection.clear_quarantine(observer, fault.target, fault.mode))
     else:
         _inject_observed(selector, fault)
 

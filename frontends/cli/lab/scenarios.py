@@ -214,8 +214,8 @@ def _play_all(
 
 def _details(result: ScenarioResult) -> tuple[str, ...]:
     """Return the lines below a scenario's result: the checks that have not passed, their context, and the notes."""
-    from orchestrator.verdict.check import NOT_CHECKED
-    from orchestrator.verdict.report import context_lines, describe_check
+    from runs.verdict.check import NOT_CHECKED
+    from runs.verdict.report import context_lines, describe_check
 
     verdict = result.verdict
     lines = [f"-> {check.remedy}" for check in verdict.problems[:1] if check.remedy]
@@ -234,7 +234,7 @@ def _lines(result: ScenarioResult) -> str:
 
 
 def _json_line(result: ScenarioResult, where: str) -> str:
-    from orchestrator.verdict.report import check_documents
+    from runs.verdict.report import check_documents
 
     document = {
         "scenario": result.name,

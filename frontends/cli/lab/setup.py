@@ -449,7 +449,7 @@ async def _stop_lab(directory: LabDir, *, turn_off: bool = False, only_own: bool
     # These import gRPC, which a lab without real VMs does not need here.
     from orchestrator.observe.observer import Observer
     from orchestrator.operate.done import OperationResult
-    from orchestrator.operate.guest_power import reporting_power_cuts, shut_down_guests
+    from orchestrator.operate.vms.guest_power import reporting_power_cuts, shut_down_guests
 
     stopped = 0
 
@@ -492,12 +492,12 @@ async def _settle(driver: Driver, timeout_s: float) -> tuple[Snapshot, list[Bloc
     """
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.obstacles import Blocked, remaining, remaining_in_guests
-    from orchestrator.operate.guest_lab import guest_labs
-    from orchestrator.operate.unused_data import with_unused_data
+    from orchestrator.operate.nested.drivers import nested_drivers
+    from orchestrator.operate.storage.unused_data import with_unused_data
 
     snapshots: list[Snapshot] = []
     blocked = []
-    clusters: list[Driver] = [driver, *guest_labs(driver)]
+    clusters: list[Driver] = [driver, *nested_drivers(driver)]
     for cluster in clusters:
         obstacles = remaining if cluster is driver else remaining_in_guests(snapshots[0])
         try:

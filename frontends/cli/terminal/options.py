@@ -205,9 +205,9 @@ class LabSelector:
             from orchestrator.driver.local import Local
 
             return Local(directory)
-        from orchestrator.operate.guest_lab import GuestLab
+        from orchestrator.operate.nested.drivers import LocalNestedDriver
 
-        return GuestLab(directory)
+        return LocalNestedDriver(directory)
 
     def project_name(self) -> str:
         """Return the selected compose project. Raises Failure if no project or several match."""
@@ -222,7 +222,7 @@ class LabSelector:
     def _in_containers(self) -> Driver:
         from orchestrator.driver import in_container
         from orchestrator.driver.compose import Compose
-        from orchestrator.operate.guest_lab import guest_labs
+        from orchestrator.operate.nested.drivers import nested_drivers
 
         hosts: Driver
         if self.uses_compose:
@@ -231,7 +231,7 @@ class LabSelector:
             hosts = in_container.driver(Path(os.environ["HVC_INSIDE"]), self.project)
         if self.lab is None:
             return hosts
-        clusters = [hosts, *guest_labs(hosts)]
+        clusters = [hosts, *nested_drivers(hosts)]
         for cluster in clusters:
             name = cluster.initial_definition.name
             if self.lab.lower() in (name.lower(), f"{hosts.definition.name}/{name}".lower()):
@@ -351,7 +351,7 @@ def operate(selector: LabSelector, work: Callable[[Observer], Awaitable[Operatio
     import asyncio
 
     from orchestrator.observe.observer import Observer
-    from orchestrator.operate.guest_power import reporting_power_cuts
+    from orchestrator.operate.vms.guest_power import reporting_power_cuts
 
     async def done() -> OperationResult:
         async with Observer(selector.driver()) as observer:

@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 from typing import Final
 
-from orchestrator.observe.columns import Column, Row, by_heading
+from orchestrator.observe.documents.columns import Column, Row, by_heading
 
 FORMS: Final = ("table", "wide", "json", "yaml", "name")
 

@@ -24,8 +24,15 @@ from model.status.cluster_view import OnlineProblem
 from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView, NodeView
 from orchestrator.driver.driver import Addresses, describe_address
-from orchestrator.observe.disk_tables import disk_job
-from orchestrator.observe.json_views import attack_status, group_state, link_faults, lun_for, machine, node_state
+from orchestrator.observe.documents.disk_tables import disk_job
+from orchestrator.observe.documents.json_views import (
+    attack_status,
+    group_state,
+    link_faults,
+    lun_for,
+    machine,
+    node_state,
+)
 from orchestrator.observe.snapshot import NOT_READY, Snapshot, unverified_note
 
 _COLOURS = {

@@ -26,8 +26,8 @@ from model.scenario.criteria import Criteria
 from orchestrator.driver.local import Local
 
 if TYPE_CHECKING:
-    from orchestrator.verdict.check import CheckResult
-    from orchestrator.verdict.judge import RunVerdict
+    from runs.verdict.check import CheckResult
+    from runs.verdict.judge import RunVerdict
 
 WATCH_S: Final = 600.0
 LENGTHS_S: Final = (10, 30, 120, 600)
@@ -159,7 +159,7 @@ def _outcome(check: CheckResult) -> str:
 
 
 def _writes_html(verdict: RunVerdict) -> str:
-    from orchestrator.verdict.writes import NO_LOSS
+    from runs.verdict.writes import NO_LOSS
 
     check = next(check for check in verdict.checks if check.name == NO_LOSS)
     end = verdict.timeline.time_of_day(verdict.timeline.end_s)
@@ -167,7 +167,7 @@ def _writes_html(verdict: RunVerdict) -> str:
 
 
 def _checks_html(verdict: RunVerdict) -> str:
-    from orchestrator.verdict.report import describe_check, note_lines
+    from runs.verdict.report import describe_check, note_lines
 
     rows = ""
     for check in verdict.checks:

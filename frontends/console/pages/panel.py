@@ -34,7 +34,7 @@ from frontends.console.state.items import (
 from model.formats.wording import format_seconds
 from model.history.brief import with_node_names
 from model.history.events import ClusterEvent
-from orchestrator.observe import causes, explanation
+from orchestrator.observe.why import causes, explanation
 
 MAX_STEPS: Final = 60
 MAX_NODE_EVENTS: Final = 4

@@ -19,7 +19,7 @@ from model.cluster.definition import ClusterDefinition, Role
 from model.formats.wording import format_seconds
 from model.history.bars import BarState, DownPhase, Outage
 from model.history.brief import with_node_names
-from orchestrator.observe import causes, explanation
+from orchestrator.observe.why import causes, explanation
 
 MAX_STEPS: Final = 60
 """The maximum number of facts or log lines in an explanation."""

@@ -19,7 +19,7 @@ from model import operations as op
 from model.cluster.policy import Priority
 from model.errors import Failure
 from model.operations.groups import DEFAULT
-from orchestrator.observe.json_views import UNUSED
+from orchestrator.observe.documents.json_views import UNUSED
 
 FIELD: Final = "dense outlined options-dense stack-label"
 

@@ -15,7 +15,7 @@ from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from model.status.health import Health
-from orchestrator.observe.narrator import FAILOVER_FACTS
+from orchestrator.observe.narration.narrator import FAILOVER_FACTS
 
 
 def pill(text: str, tone: str) -> str:

@@ -19,8 +19,8 @@ from model.status.served import CHECK_TIMEOUT_S
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe.client_check import request_errors
 from orchestrator.observe.readiness import probe_error
-from orchestrator.verdict.gaps import ClientStats
-from orchestrator.verdict.records import ClientKind, ClientStarted, RequestEnded, RequestOutcome
+from runs.verdict.gaps import ClientStats
+from runs.verdict.records import ClientKind, ClientStarted, RequestEnded, RequestOutcome
 
 WINDOW_S: Final = 120.0
 """How long a request is kept."""

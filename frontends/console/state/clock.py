@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from model.formats.wording import format_duration
-from orchestrator.observe.logs import stamp
+from orchestrator.observe.events.logs import stamp
 
 ZONE: Final = "UTC"
 SIMULATED_NOTE: Final = "Durations are simulated with the timers of Windows Server, whatever the lab's speed."

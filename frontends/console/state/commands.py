@@ -23,9 +23,9 @@ from model.scenario.fault_domains import RACK, SITE, domains
 from model.scenario.faults import KillProcess
 from model.storage.space import Space
 from model.values import replace
-from orchestrator.observe.json_views import UNUSED
-from orchestrator.operate import fault_domains
+from orchestrator.observe.documents.json_views import UNUSED
 from orchestrator.operate.done import OperationResult, nothing_changed
+from orchestrator.operate.faults import fault_domains
 
 NO_QUORUM: Final = "The cluster has no quorum."
 

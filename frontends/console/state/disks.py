@@ -9,8 +9,8 @@ from frontends.api.live.monitor import LiveLab
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.formats.wording import describe_size
 from model.status.view import GroupView
-from orchestrator.observe.disk_tables import disk_job
-from orchestrator.observe.json_models import Vhd
+from orchestrator.observe.documents.disk_tables import disk_job
+from orchestrator.observe.documents.json_models import Vhd
 
 MAX_DISKS: Final = 20
 

@@ -19,7 +19,7 @@ from model.scenario.fault_domains import RACK, SITE, rack_name
 from model.status.health import UNREACHABLE
 from orchestrator.driver.compose import Compose, processes_of, service_of
 from orchestrator.driver.in_container import InContainer
-from orchestrator.observe.json_views import UNUSED
+from orchestrator.observe.documents.json_views import UNUSED
 
 STOPPED: Final = ("dead", "frozen", UNREACHABLE)
 """The states of a process that is not seen to work."""

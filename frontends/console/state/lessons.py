@@ -28,7 +28,7 @@ from orchestrator.demos.outcomes import FaultOutcome
 from orchestrator.demos.stage import Stage, open_stage
 from orchestrator.demos.steps import DemoStep, StepAnnouncement
 from orchestrator.launch import launcher
-from orchestrator.observe.narrator import Narrator
+from orchestrator.observe.narration.narrator import Narrator
 
 FOLDER: Final = ".lessons"
 """The subfolder of the labs directory that holds lessons. No lab can have this name."""

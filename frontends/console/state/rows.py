@@ -28,10 +28,10 @@ from model.cluster.policy import Priority
 from model.formats.counts import count
 from model.formats.wording import describe_size, format_gib, format_size
 from orchestrator.driver.driver import describe_address
-from orchestrator.observe import inventory
-from orchestrator.observe.columns import state_name
-from orchestrator.observe.json_models import Status
-from orchestrator.observe.json_views import resource_state
+from orchestrator.observe.documents.columns import state_name
+from orchestrator.observe.documents.json_models import Status
+from orchestrator.observe.documents.json_views import resource_state
+from orchestrator.observe.tables import inventory
 
 Row: TypeAlias = dict[str, str | int]
 ORDER: Final = " order"

@@ -19,7 +19,7 @@ from model.values import Value
 from model.vms.real_machine import RealMachine
 
 from .disk_tasks import DiskInstruction, FencedDisk, NewLeaves
-from .messages import Entry, GuestImage, Heartbeat, Message
+from .messages import Entry, Heartbeat, MemoryImage, Message
 from .saved_state import RaftSnapshot, SavedState
 
 
@@ -139,7 +139,7 @@ class StartVm(Value):
     disks: tuple[FencedDisk, ...]
     boot_delay_us: int = 0
     paths: tuple[tuple[LunId, PathName, int], ...] = ()
-    image: GuestImage | None = None
+    image: MemoryImage | None = None
     restore_us: int | None = 0
     real: RealMachine | None = None
     memory: Extent | None = None

@@ -14,7 +14,7 @@ from model.storage.witness_file import ShareReply
 from model.values import Value
 
 from .disk_tasks import DiskNews
-from .messages import GuestImage, Heartbeat, Message
+from .messages import Heartbeat, MemoryImage, Message
 from .requests import Request
 
 
@@ -121,7 +121,7 @@ class VmPaused(Value):
     group: str
     fencing_token: FencingToken
     move: int
-    image: GuestImage
+    image: MemoryImage
 
 
 class MemorySent(Value):

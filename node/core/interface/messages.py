@@ -5,7 +5,7 @@ Migration messages therefore carry the group, its fencing token on the source, a
 the paper (Ongaro and Ousterhout, 2014) and, for pre-vote, section 9.6 of Ongaro's dissertation. Class and field names
 are part of the wire format.
 
-The memory of a paused VM (`GuestImage`) is valid only for the exact disk contents at the time of the pause. Before
+The memory of a paused VM (`MemoryImage`) is valid only for the exact disk contents at the time of the pause. Before
 resuming a VM, the target reads the end of its journal. If that does not match, the memory is discarded and the VM
 boots.
 """
@@ -28,26 +28,26 @@ TAIL_BLOCKS = 2
 """The last journal record and the next block, which the guest would have written had it kept running."""
 
 
-class GuestImage(Value):
+class MemoryImage(Value):
     """The memory of a paused VM: the tail of its fully flushed journal, empty for a real VM, and its VHD's size."""
 
     tail: Tail
     lun_blocks: int
 
 
-def is_sane(image: GuestImage) -> bool:
+def is_sane(image: MemoryImage) -> bool:
     """Return True if an image received from a peer could be the memory of a running VM."""
     if image.tail.saved:
         return False  # a saved VM is not running
     return size_problem(image.lun_blocks) is None and 0 <= image.tail.sequence <= capacity(image.lun_blocks)
 
 
-def tail_range(image: GuestImage) -> tuple[int, int]:
+def tail_range(image: MemoryImage) -> tuple[int, int]:
     """Return the (lba, blocks) to read before resuming. The second block may lie past the end of the disk."""
     return lba_of(image.tail.sequence), TAIL_BLOCKS
 
 
-def matches_journal(image: GuestImage, data: bytes) -> bool:
+def matches_journal(image: MemoryImage, data: bytes) -> bool:
     """Return True if the journal still ends where the image expects. `data` is the content of `tail_range`."""
     last, behind = decode(data[:BLOCK_BYTES]), decode(data[BLOCK_BYTES:])
     if last is None or tail_after(last) != image.tail:
@@ -81,7 +81,7 @@ class LastOfVm(Tagged):
     group: str
     fencing_token: FencingToken
     move: int
-    image: GuestImage
+    image: MemoryImage
 
 
 class WhereIsVm(Tagged):

@@ -16,7 +16,7 @@ After step 4, the source stays paused until the database shows the result, and t
 it has received the memory. The VM therefore never runs on both nodes. If the memory is lost or does not match the disk,
 the VM boots instead of resuming.
 
-For a real VM, QEMU performs step 2 and pauses the guest at its end (`node/guest/qemu_migration.py`).
+For a real VM, QEMU performs step 2 and pauses the guest at its end (`node/vm/qemu/migration.py`).
 
 A quick migration (`offline`) saves the VM to its disk and restores it on the target.
 """

@@ -23,8 +23,8 @@ from node.core.interface.backoff import Backoff
 from node.core.interface.effects import CancelMemory, ContinueVm, PauseVm, RedirectVm, SendMemory
 from node.core.interface.events import MemorySent, VmPaused
 from node.core.interface.messages import (
-    GuestImage,
     LastOfVm,
+    MemoryImage,
     MoveReport,
     OfferVm,
     Report,
@@ -82,7 +82,7 @@ class Outgoing:
         self.rounds = 0
         self.throttled = False  # the pause would have been too long at the VM's own rate
         self.token = 0
-        self.image: GuestImage | None = None
+        self.image: MemoryImage | None = None
         self.holder = Incarnation(0)
 
     def paused(self) -> bool:

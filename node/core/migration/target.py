@@ -8,7 +8,7 @@ from __future__ import annotations
 from model.cluster.vocabulary import FencingToken, NodeId
 from node.core.database.context import NodeContext
 from node.core.database.database import Group
-from node.core.interface.messages import GuestImage, LastOfVm, OfferVm, VmServed, VmTaken, WhereIsVm, is_sane
+from node.core.interface.messages import LastOfVm, MemoryImage, OfferVm, VmServed, VmTaken, WhereIsVm, is_sane
 from node.core.interface.procedure import Paths
 
 MAX_INCOMING = 64
@@ -22,7 +22,7 @@ class ExpectedVm:
         self.fencing_token = fencing_token
         self.move = move
         self.source = source
-        self.image: GuestImage | None = None
+        self.image: MemoryImage | None = None
 
 
 class Incoming:
@@ -70,7 +70,7 @@ class Incoming:
     def _reply(self, to: NodeId, request: OfferVm | LastOfVm, ok: bool, holds: bool, reason: str) -> None:
         self._out.send(to, VmTaken(request.group, request.fencing_token, request.move, ok, holds, reason))
 
-    def take(self, group: Group) -> tuple[GuestImage, NodeId] | None:
+    def take(self, group: Group) -> tuple[MemoryImage, NodeId] | None:
         """Remove and return the memory for a new assignment, with its source node. Return None if the VM must boot."""
         held = self.held.get(group.name)
         if held is None or not group.resumes or group.holder != self._incarnation:

@@ -18,7 +18,7 @@ from node.core.fencing.disk_online import describe_holder
 from node.core.interface.disk_commands import ReportDisks
 from node.core.interface.disk_tasks import DiskProgress, FencedDisk, NewLeaves
 from node.core.interface.effects import REAL_START_S, REAL_STATE_MB_PER_S
-from node.core.interface.messages import GuestImage
+from node.core.interface.messages import MemoryImage
 
 
 class Phase(Enum):
@@ -82,7 +82,7 @@ class Run:
         self.suspended = False  # an operator has paused the VM
         self.turned_off = False  # an operator has cut the power of the stopping VM
         self.planned = False  # the instance is ending for a move or at an operator's request
-        self.image: GuestImage | None = None  # memory to resume from, migrated from node `source`
+        self.image: MemoryImage | None = None  # memory to resume from, migrated from node `source`
         self.source = NO_NODE
         self.restore_us = 0  # the time needed to read a saved state
         self.saving_us = 0  # the time needed for the save in progress, or 0

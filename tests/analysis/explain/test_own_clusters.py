@@ -43,7 +43,7 @@ from model.scenario.faults import (
     PartitionNodes,
     target_of,
 )
-from orchestrator.observe import logs
+from orchestrator.observe.events import logs
 from tests.analysis.explain.inline_logs import causes_in, read_lines
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played

@@ -16,7 +16,7 @@ from frontends.cli import run
 from frontends.powershell import build, table
 from hvcluster_client import Lab
 from node.core.requests.vhds import MAX_STORAGE_MIGRATIONS
-from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.tables.inventory import NOUNS
 from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.support.client_lab import client_lab
 

@@ -10,8 +10,8 @@ import pytest
 
 from model.errors import Exit
 from model.lab.template import render
-from orchestrator.observe.array_status import LISTINGS
-from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.tables.array_status import LISTINGS
+from orchestrator.observe.tables.inventory import NOUNS
 from tests.support.hvc import Hvc
 from tests.support.timing import patient
 

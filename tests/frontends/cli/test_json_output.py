@@ -32,7 +32,7 @@ def observer(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
     mock.__aenter__.return_value = mock
     mock.driver.definition = HEALTHY.definition
     monkeypatch.setattr("orchestrator.observe.observer.Observer", Mock(return_value=mock))
-    monkeypatch.setattr("orchestrator.operate.guest_power.reporting_power_cuts", lambda _observer, work: work())
+    monkeypatch.setattr("orchestrator.operate.vms.guest_power.reporting_power_cuts", lambda _observer, work: work())
     monkeypatch.setattr(LabSelector, "driver", Mock())
     return mock
 
@@ -45,7 +45,7 @@ def test_fault_prints_its_result(
     result = OperationResult(
         "done", "undo it", "hvc heal 1", ("D1 lost its power",), changed=False, notes=("unchanged",)
     )
-    monkeypatch.setattr("orchestrator.operate.faults.inject", AsyncMock(return_value=result))
+    monkeypatch.setattr("orchestrator.operate.faults.injection.inject", AsyncMock(return_value=result))
     arguments = kind.from_values(kind.SPEC.example).arguments()
     assert document(capsys, *kind.SPEC.command.split(), *arguments, "--lab", "TWO") == {
         "message": "done",

@@ -38,7 +38,7 @@ def test_status_and_kill_load_only_what_they_use(monkeypatch: pytest.MonkeyPatch
         kill = loaded_by(lab.state_dir, "kill", "HyperV-1")
     assert "orchestrator.driver.local" in status & kill
     assert (
-        status & {*UNUSED_BY_BOTH, "model.operations", "model.scenario.faults", "orchestrator.operate.guest_lab"}
+        status & {*UNUSED_BY_BOTH, "model.operations", "model.scenario.faults", "orchestrator.operate.nested.drivers"}
         == set()
     )
     assert kill & {*UNUSED_BY_BOTH, "google.protobuf", "grpc", "orchestrator.observe", "rich"} == set()

@@ -27,7 +27,8 @@ from model.status.view import (
 from model.storage.space import Space
 from model.values import replace
 from orchestrator.driver.driver import Addresses
-from orchestrator.observe import array_status, json_views
+from orchestrator.observe.documents import json_views
+from orchestrator.observe.tables import array_status
 from tests.support.snapshots import answer, format_status, snapshot, with_group, with_node
 
 LONG = "HYPERV-HOST-001"

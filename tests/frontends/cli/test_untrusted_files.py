@@ -23,7 +23,7 @@ from model.lab import lab_file
 from model.lab.scenario_file import parse
 from orchestrator import safe_output
 from orchestrator.images import vhd_file
-from orchestrator.operate.guest_commands import GuestCommandResult
+from orchestrator.operate.vms.guest_commands import GuestCommandResult
 from orchestrator.scenario.lab import lab_for
 from tests.scenarios.files import ALL
 from tests.support.hvc import Hvc
@@ -245,7 +245,7 @@ def test_exec_escapes_for_a_terminal_and_keeps_the_bytes_for_a_file(
 ) -> None:
     data = CONTROLS.encode() + b"\x9b\n"
     guest = AsyncMock(return_value=GuestCommandResult(0, data, data, truncated=False))
-    monkeypatch.setattr("orchestrator.operate.guest_commands.run_in_guest", guest)
+    monkeypatch.setattr("orchestrator.operate.vms.guest_commands.run_in_guest", guest)
     monkeypatch.setattr("orchestrator.observe.observer.Observer", nullcontext)
     monkeypatch.setattr(execute, "current_driver", lambda _: None)
     monkeypatch.setattr(getattr(sys, terminal), "isatty", lambda: True)

@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from frontends.console.state.clients import WINDOW_S, LiveClient
 from model.errors import Exit
 from orchestrator.driver.driver import Addresses
-from orchestrator.verdict.records import RequestEnded, RequestOutcome
+from runs.verdict.records import RequestEnded, RequestOutcome
 from tests.frontends.console.conftest import lab_with_console
 from tools.page_checks import log_in, page_problems
 

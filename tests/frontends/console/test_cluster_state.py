@@ -70,7 +70,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Addresses, LabMember
 from orchestrator.driver.project_record import ProjectRecord
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.json_views import as_json
+from orchestrator.observe.documents.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult, nothing_changed
 

@@ -8,7 +8,7 @@ import pytest
 
 from analysis.explain.analyse import analyse
 from frontends.console.state.recordings import IncidentRecording
-from orchestrator.observe import causes, explanation
+from orchestrator.observe.why import causes, explanation
 from tests.analysis.explain.inline_logs import read_lines
 from tests.frontends.console.histories import LOGS, load
 

@@ -18,7 +18,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
-from orchestrator.observe import records
+from orchestrator.observe.events import records
 from orchestrator.observe.observer import Observer
 from tests.frontends.console.conftest import Console
 

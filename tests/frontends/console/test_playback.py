@@ -8,7 +8,7 @@ from frontends.api.live import playback
 from frontends.api.live.playback import FactHistory
 from frontends.api.live.scene import Scene
 from model.values import replace
-from orchestrator.observe.columns import state_name
+from orchestrator.observe.documents.columns import state_name
 from sim.faults.labs import Plan, random_plan
 from tests.conftest import amount
 from tests.frontends.console.histories import played

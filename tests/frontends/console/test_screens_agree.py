@@ -31,7 +31,7 @@ from model.scenario.faults import CutBuses, HealLinks, KillArray, KillBus, KillP
 from model.status.health import verdict
 from orchestrator.driver.driver import Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.json_views import as_json
+from orchestrator.observe.documents.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
 from sim.checkers.lab_state import cluster_view
 from sim.faults.schedule import ScheduledAction

@@ -35,9 +35,9 @@ from node.array.blocking_session import CannotLogIn, DiskSession
 from node.array.disk_export import OwnedDisk, admit
 from node.array.path import PathDirection
 from node.core.interface.effects import CallResource
-from node.guest.interface import VmEnvironment
 from node.iscsi.login import LoginOptions
 from node.rhs.roles import Roles
+from node.vm.interface import VmEnvironment
 from runtime.process import ports
 from tests.node.array.exported_disk import (
     BLOCK,

@@ -48,7 +48,7 @@ from model.storage.scsi import (
 )
 from node.core.interface import commands as cmd
 from node.core.interface import messages as msg
-from node.core.interface.messages import GuestImage
+from node.core.interface.messages import MemoryImage
 from node.core.interface.requests import DrainEnds, Outcome, RecordRequest, Request
 from node.core.interface.saved_state import RaftSnapshot, SavedState
 
@@ -214,7 +214,7 @@ heartbeats = st.builds(
 )  # fmt: skip
 
 images = st.builds(
-    GuestImage,
+    MemoryImage,
     st.builds(
         Tail, st.binary(max_size=9), st.integers(-1, 2**70), fencing_tokens, nodes, numbers, st.integers(0, 2**64)
     ),

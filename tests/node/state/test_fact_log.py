@@ -9,7 +9,7 @@ import pytest
 from model.cluster.vocabulary import Instant, NodeId
 from model.history.facts import Fact, FactKind
 from node.state.fact_log import FILE_NAME, FactLog
-from orchestrator.observe.records import from_folder
+from orchestrator.observe.events.records import from_folder
 from runtime.process import log_rotation, logs
 
 LIMIT = 2_000

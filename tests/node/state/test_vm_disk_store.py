@@ -29,12 +29,12 @@ from node.core.interface.commands import NodeDown
 from node.core.interface.effects import Save, saved_after
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import RaftSnapshot, SavedState
-from node.guest.program import MigratableProgram, ProgramFile
-from node.guest.program_disks import NODE_JOURNAL_BLOCKS
 from node.state.initial_state import StateOrigin, load_initial_state
 from node.state.store import CannotSave, CorruptState
 from node.state.vm_disk_store import SystemDisk
-from tests.node.guest.served_guest import FIRST, LUN, Lab, San, get, lab, start_of
+from node.vm.program import MigratableProgram, ProgramFile
+from node.vm.program_disks import NODE_JOURNAL_BLOCKS
+from tests.node.vm.served_vm import FIRST, LUN, Lab, San, get, lab, start_of
 
 FOUNDED = SavedState(
     StoreId(1 << 62),

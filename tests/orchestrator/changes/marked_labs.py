@@ -32,7 +32,7 @@ from runtime.process.lun_file import LunFile
 from sim.checkers.stored_disk import CURRENT, StoredDisk
 from sim.faults.recoveries import loss_of_all_hosts
 from sim.world.medium import SparseMedium
-from sim.world.vm import SimGuest
+from sim.world.vm import SimulatedVm
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.sim.lab import wait
 from tests.support.hvc import Hvc
@@ -140,8 +140,8 @@ class MarkedSimulation(MarkedLab):
         self._lab.perform(operation)
         self._lab.settle()
 
-    def _guest(self, vm: str) -> SimGuest:
-        (guest,) = (machine.guests[vm] for machine in self._world.machines.values() if vm in machine.guests)
+    def _guest(self, vm: str) -> SimulatedVm:
+        (guest,) = (machine.vms[vm] for machine in self._world.machines.values() if vm in machine.vms)
         return guest
 
     def append(self, vm: str, mark: int) -> None:

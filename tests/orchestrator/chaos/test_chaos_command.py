@@ -21,11 +21,11 @@ from orchestrator.driver.state import LabDir
 from orchestrator.observe.observer import Observer
 from orchestrator.recording.judged_run import judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
-from orchestrator.verdict.availability import DOWNTIME, SERVED
-from orchestrator.verdict.history import read_history
-from orchestrator.verdict.records import CommandsExecuted
-from orchestrator.verdict.writers import ONE_WRITER
-from orchestrator.verdict.writes import NO_LOSS
+from runs.verdict.availability import DOWNTIME, SERVED
+from runs.verdict.history import read_history
+from runs.verdict.records import CommandsExecuted
+from runs.verdict.writers import ONE_WRITER
+from runs.verdict.writes import NO_LOSS
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
@@ -241,4 +241,4 @@ def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(t
     assert any("Guest" in note and "--verify" in note for note in result["notes"])
     replay = json.loads(lab.hvc("run", "--trust", "--json", "chaos-2.toml").stdout)
     assert (replay["outcome"], "Orders" in replay["checks"][0]["text"]) == ("passed", True), replay
-    assert "the image of Guest" in replay["checks"][-1]["text"]
+    assert "the image of VmCore" in replay["checks"][-1]["text"]

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from orchestrator.verdict.availability import FAILS_OVER, SERVED
-from orchestrator.verdict.conduct import REPLAYED
-from orchestrator.verdict.writers import ONE_WRITER
-from orchestrator.verdict.writes import NO_LOSS
+from runs.verdict.availability import FAILS_OVER, SERVED
+from runs.verdict.conduct import REPLAYED
+from runs.verdict.writers import ONE_WRITER
+from runs.verdict.writes import NO_LOSS
 from tests.conftest import nightly
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.hvc import Hvc

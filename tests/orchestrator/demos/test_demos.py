@@ -28,9 +28,9 @@ from orchestrator.demos.stage import Stage
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.verdict.timeline import RunTimeline
-from orchestrator.verdict.writes import compare_writes
-from tests.orchestrator.verdict.histories import ImaginedRun
+from runs.verdict.timeline import RunTimeline
+from runs.verdict.writes import compare_writes
+from tests.runs.verdict.histories import ImaginedRun
 from tests.support.hvc import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)

@@ -12,8 +12,8 @@ from frontends.cli.terminal.options import LabSelector
 from model import operations as op
 from model.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import luns
 from orchestrator.operate.requests import send
+from orchestrator.operate.storage import luns
 from tests.orchestrator.disks.layouts import LAB
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab

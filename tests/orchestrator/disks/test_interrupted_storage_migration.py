@@ -14,7 +14,7 @@ from model.status.view import (
     StorageMoveView,
 )
 from model.storage.location import OrderState
-from orchestrator.operate.storage_migration import _outcome
+from orchestrator.operate.storage.storage_migration import _outcome
 from tests.support.snapshots import answer, snapshot, with_group
 
 

@@ -24,9 +24,9 @@ from orchestrator.images.build import ROOT_START
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, links
+from orchestrator.operate.faults import injection, links
 from orchestrator.operate.operations import perform
-from orchestrator.operate.vm_disk import choose_disks, locate_disks, session
+from orchestrator.operate.storage.vm_disk import choose_disks, locate_disks, session
 from runtime.process import ports, qemu
 from tests.support.postgres_lab import MARKS, NODES, Database
 from tests.support.timing import REAL_VM_DETECTION_S, patient
@@ -141,11 +141,11 @@ async def killed_during(database: Database, operation: op.Operation, delay: str 
     await links.inject(observer.driver, DegradeLinks(links=("array",), direction="out", delay=delay))
     await perform(observer, operation, wait_s=0)
     yield
-    await faults.kill(observer.driver, owner.name)
+    await injection.kill(observer.driver, owner.name)
     assert (await observer.poll()).groups[0].disk_job is not None, "the operation has ended before the kill"
     await links.inject(observer.driver, HealLinks())
     await observer.until_online_after("DB", owner.fencing_token, BOOT_S)
-    await faults.start(observer.driver, owner.name)
+    await injection.start(observer.driver, owner.name)
     await database.settled()
     await observer.until(lambda now: now.groups[0].disk_job is None, "the work on the disks to end", BOOT_S)
     assert await database.client.lost() == []

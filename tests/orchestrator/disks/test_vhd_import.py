@@ -34,7 +34,7 @@ from orchestrator.disks import imports
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.images import vhd_file
-from orchestrator.operate.vm_disk import VmDisk
+from orchestrator.operate.storage.vm_disk import VmDisk
 from tests.san.san_process import BLOCKS, LUN, array, host
 
 pytestmark = pytest.mark.system

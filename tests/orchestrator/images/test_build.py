@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit, Failure
-from node.guest.guest_data import environment_arguments
+from node.vm.qemu.guest_data import environment_arguments
 from orchestrator.images import debian, plain_qemu, programs
 from orchestrator.images.application import Application, resolve, signal_number
 from orchestrator.images.build import MIB, build

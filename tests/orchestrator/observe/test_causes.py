@@ -15,8 +15,8 @@ from model.history.facts import Fact, FactKind
 from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
-from orchestrator.observe.causes import AssignmentHistory, FailoverPhase, Trigger, explain
-from orchestrator.observe.explanation import format_lines, summary
+from orchestrator.observe.why.causes import AssignmentHistory, FailoverPhase, Trigger, explain
+from orchestrator.observe.why.explanation import format_lines, summary
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 

@@ -14,8 +14,8 @@ from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
 from model.values import replace
-from orchestrator.observe import logs
-from orchestrator.observe.records import from_folder, merged
+from orchestrator.observe.events import logs
+from orchestrator.observe.events.records import from_folder, merged
 from tests.orchestrator.observe.log_lines import LINE
 
 BEGAN_US = 1_402_386_874_099_000

@@ -18,8 +18,8 @@ from model.status.view import (
     View,
 )
 from orchestrator.driver.project_record import definition_of
-from orchestrator.observe.current_state import describe
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.why.current_state import describe
 
 LAB = """cluster = { name = "WHY" }
 node = [{ name = "A" }]

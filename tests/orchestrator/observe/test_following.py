@@ -15,7 +15,8 @@ from model.cluster.vocabulary import NodeId
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Address, Addresses, Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe import feed, observer
+from orchestrator.observe import observer
+from orchestrator.observe.events import feed
 from runtime.process.link_store import wall_clock_us
 
 NODE = NodeId(1)

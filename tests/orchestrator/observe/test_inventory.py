@@ -33,10 +33,10 @@ from model.values import replace
 from model.vms import vm_settings
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.columns import Column, Row, state_name
-from orchestrator.observe.inventory import NOUNS
-from orchestrator.observe.json_views import as_json
+from orchestrator.observe.documents.columns import Column, Row, state_name
+from orchestrator.observe.documents.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.inventory import NOUNS
 from tests.orchestrator.observe.routed_snapshots import HEALTHY, routes, with_routes
 from tests.support.snapshots import answer, snapshot, table_rows, with_group, with_node
 

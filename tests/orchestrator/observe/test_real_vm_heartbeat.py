@@ -12,10 +12,10 @@ from orchestrator.disks import images
 from orchestrator.driver.state import LabDir
 from orchestrator.images import postgres
 from orchestrator.launch import launcher
-from orchestrator.observe import records
+from orchestrator.observe.events import records
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.serial_console import SerialConsole
+from orchestrator.operate.vms.serial_console import SerialConsole
 from tests.programs import IMAGE_BUILDER
 from tests.support.timing import REAL_VM_DETECTION_S, patient
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.history.recorded import RecordedFact, as_recorded
-from orchestrator.observe.logs import entries
+from orchestrator.observe.events.logs import entries
 from tests.scenarios.files import find, read
 from tests.scenarios.simulations import played
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from orchestrator.observe.story_narrator import StoryNarrator
+from orchestrator.observe.narration.story_narrator import StoryNarrator
 
 
 def test_details_show_only_failed_checks(capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,9 +13,9 @@ from model.links.table import AttackChange, AttackChangeKind, LinkTable
 from model.values import replace
 from orchestrator.driver import attack_owner
 from orchestrator.driver.driver import Driver
-from orchestrator.operate import faults
-from orchestrator.operate.attack_claim import AttackClaim
 from orchestrator.operate.done import no_progress
+from orchestrator.operate.faults import injection
+from orchestrator.operate.faults.attack_claim import AttackClaim
 from runtime.process.link_store import LinkStore
 from tests.orchestrator.driver.recording_driver import RecordingDriver
 
@@ -51,7 +51,7 @@ async def test_expired_claim_passes_on_with_its_changes(lab: RecordingDriver, mo
     for change in (THRESHOLD, replace(THRESHOLD, original=1000), KILL):
         await first.record(change)
     lab.dead = {"A1"}
-    await faults.cut(cast("Driver", lab), "B", ["network"])
+    await injection.cut(cast("Driver", lab), "B", ["network"])
     monkeypatch.setattr(attack_owner, "LEASE_S", 0.0)
     assert (await acquired(lab)).inherited == (THRESHOLD, KILL)
     assert lab.faults_at("B") == {"network cut"}

@@ -12,7 +12,8 @@ from model.scenario.faults import CutLinks, DegradeLinks
 from model.scenario.link_changes import rules_after
 from model.values import replace
 from orchestrator.driver.driver import Driver
-from orchestrator.operate import guest_lab, links
+from orchestrator.operate.faults import links
+from orchestrator.operate.nested import drivers
 from sim.faults.labs import Plan
 from tests.orchestrator.driver.fake_links import FakeLinks
 from tests.orchestrator.driver.recording_driver import RecordingDriver
@@ -42,7 +43,7 @@ async def test_degrade_and_cut_name_the_groups_that_bypass_the_network(
 ) -> None:
     if has_guests:
         guests = FakeLinks(Plan(nodes=2).definition(), monkeypatch)
-        monkeypatch.setattr(guest_lab, "guest_labs", lambda _: [guests])
+        monkeypatch.setattr(drivers, "nested_drivers", lambda _: [guests])
     driver = RecordingDriver(monkeypatch)
     driver.definition = lab_file.parse(LAB + role).definition("x")
     for fault in (DegradeLinks("A1", (link,), delay="1s"), CutLinks("A1", (link,))):

@@ -20,9 +20,9 @@ from orchestrator.demos import lab_files
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
-from orchestrator.observe.array_status import accepted, conflicts, executed, writes
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.observe.tables.array_status import accepted, conflicts, executed, writes
+from orchestrator.operate.faults import injection
 from san.scsi.operations import port_of
 
 pytestmark = pytest.mark.system
@@ -58,11 +58,11 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
                 served = {vm.group: vm.address for reply in snapshot.replies.values() for vm in reply.runs}
                 async with LateWriter(served["D1"]) as late:
                     await late.warm()
-                    await faults.freeze(driver, name)
+                    await injection.freeze(driver, name)
                     await observer.until_online_after("D1", group.fencing_token, WAIT_S)
                     mark = max(row.sequence for row in await observer.journal())
                     await late.replay_writes()
-                    await faults.thaw(driver, name)
+                    await injection.thaw(driver, name)
                     snapshot = await observer.until_healthy(WAIT_S)
                     assert await late.acknowledged() == 0, "the old owner should not acknowledge a late write"
                 wanted = writes(await observer.journal(mark + 1), LUN, initiator_name(name))

@@ -25,8 +25,8 @@ from orchestrator.driver.state import (
 )
 from orchestrator.launch import plan
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import nodes
-from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.operate.cluster import nodes
+from orchestrator.operate.nested.drivers import LocalNestedDriver
 from orchestrator.operate.operations import perform
 from runtime.process.process_table import start_time
 from runtime.process.system import boot_id
@@ -34,18 +34,18 @@ from tests.support.nested_lab import LAB
 
 
 @pytest.fixture
-def guests(tmp_path: Path) -> GuestLab:
+def guests(tmp_path: Path) -> LocalNestedDriver:
     """A host lab and guest cluster that are recorded but have no processes."""
     directory = LabDir(tmp_path / "HOSTS")
     lab = lab_file.parse(LAB)
     for lab_directory in (directory, directory.guest("GUESTS")):
         lab_directory.make()
     directory.save(plan.runtime_of(lab, directory, False, 0, 0, ""))
-    return GuestLab(directory.guest("GUESTS"))
+    return LocalNestedDriver(directory.guest("GUESTS"))
 
 
 @pytest.fixture
-def machine(guests: GuestLab) -> Iterator[list[int]]:
+def machine(guests: LocalNestedDriver) -> Iterator[list[int]]:
     """The pids of a stand-in for G1 and of its child process."""
     marks = {MARK: str(guests.hosts.directory.path), "HVC_VM": "G1", "HVC_FENCING_TOKEN": "1", "HVC_LIFE": "G1:1"}
     shell = subprocess.Popen(
@@ -66,7 +66,7 @@ def _record(pid: int) -> ProcessRecord:
 
 
 @pytest.mark.system
-async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: GuestLab, machine: list[int]) -> None:
+async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: LocalNestedDriver, machine: list[int]) -> None:
     records = [_record(pid) for pid in machine]
 
     async def until(wanted: ProcessState) -> None:
@@ -82,13 +82,13 @@ async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: GuestLab
 
 
 @pytest.mark.system
-async def test_ending_a_guest_node_does_not_take_its_vm_offline(guests: GuestLab, machine: list[int]) -> None:
+async def test_ending_a_guest_node_does_not_take_its_vm_offline(guests: LocalNestedDriver, machine: list[int]) -> None:
     record = _record(machine[0])
     await guests.end("G1")
     assert process_state(record, boot_id()) is ProcessState.DEAD
 
 
-async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: GuestLab) -> None:
+async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: LocalNestedDriver) -> None:
     names = [member.name for member in await guests.members()]
     assert names == ["bus-A", "bus-B", "san", "host-switch", "G1", "G2", "switch"]
     for name in ("bus-A", "san", "host-switch", "switch"):
@@ -96,17 +96,17 @@ async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: Gues
             await guests.freeze(name)
 
 
-async def test_guest_nodes_have_no_client_address(guests: GuestLab) -> None:
+async def test_guest_nodes_have_no_client_address(guests: LocalNestedDriver) -> None:
     assert list((await guests.hosts.addresses()).vms) == []
     assert list((await guests.addresses()).vms) == ["Orders"]
 
 
-async def test_clear_is_refused_before_the_guest_node_is_killed(guests: GuestLab) -> None:
+async def test_clear_is_refused_before_the_guest_node_is_killed(guests: LocalNestedDriver) -> None:
     with pytest.raises(Failure, match="its store is on its VM's disk"):
         await nodes.clear(Observer(guests), "G1")
 
 
-async def test_volume_cannot_be_added_to_a_guest_cluster(guests: GuestLab) -> None:
+async def test_volume_cannot_be_added_to_a_guest_cluster(guests: LocalNestedDriver) -> None:
     """The refusal comes before any process is contacted."""
     async with Observer(guests) as observer:
         with pytest.raises(Failure, match="in a guest cluster"):

@@ -16,7 +16,7 @@ from model.status.view import (
 from model.values import replace
 from orchestrator.driver.project_record import definition_of
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.guest_quorum import has_quorum_without
+from orchestrator.operate.nested.disk_replacement import has_quorum_without
 
 LAB = """[cluster]
 name = "GUESTS"

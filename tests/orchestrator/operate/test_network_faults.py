@@ -14,7 +14,7 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from tests.support.lab import LAB
 from tests.support.network_faults import NETWORK_FAULTS, NetworkFault, check_running_lab
 from tests.support.timing import DETECTION_S, TIMEOUT_S, patient
@@ -45,13 +45,13 @@ async def test_table_of_network_faults(observer: Observer, fault: NetworkFault) 
 
     async def inject(bus: str) -> object:
         if fault.verb == "pull":
-            return await faults.cut(driver, "HyperV-3", [f"bus:{bus}"])
-        return await (faults.kill if fault.verb == "kill" else faults.freeze)(driver, f"bus-{bus}")
+            return await injection.cut(driver, "HyperV-3", [f"bus:{bus}"])
+        return await (injection.kill if fault.verb == "kill" else injection.freeze)(driver, f"bus-{bus}")
 
     async def repair(bus: str) -> object:
         if fault.verb == "pull":
-            return await faults.heal(driver, "HyperV-3", [f"bus:{bus}"])
-        return await (faults.start if fault.verb == "kill" else faults.thaw)(driver, f"bus-{bus}")
+            return await injection.heal(driver, "HyperV-3", [f"bus:{bus}"])
+        return await (injection.start if fault.verb == "kill" else injection.thaw)(driver, f"bus-{bus}")
 
     await check_running_lab(observer, fault, inject, repair)
 
@@ -61,7 +61,7 @@ async def test_flapping_broker_removes_no_node_and_restarts_no_vm(observer: Obse
     driver = observer.driver
     before = await observer.poll_all()
     for share in (0.05, 0.2, 0.6, 1.1):
-        for inject, repair in ((faults.kill, faults.start), (faults.freeze, faults.thaw)):
+        for inject, repair in ((injection.kill, injection.start), (injection.freeze, injection.thaw)):
             await inject(driver, "bus-B")
             await asyncio.sleep(share * DETECTION_S)
             await repair(driver, "bus-B")

@@ -15,7 +15,7 @@ from hvcluster_client import Lab
 from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
-from orchestrator.verdict.conduct import TESTED
+from runs.verdict.conduct import TESTED
 from tests.clients.docstring_examples import NEED_IMAGES, check_example
 from tests.frontends.cli import preloaded
 from tests.orchestrator.images.root_trees import write_root

@@ -23,8 +23,8 @@ from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import imports
 from orchestrator.images import vhd_file
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import rolling_update
 from orchestrator.operate.operations import perform
+from orchestrator.operate.procedures import rolling_update
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab, running
 

@@ -6,7 +6,7 @@ import tomllib
 
 from frontends.cli.cluster.nodes import update
 from orchestrator.demos import patch_night
-from orchestrator.operate.rolling_update import order
+from orchestrator.operate.procedures.rolling_update import order
 from tests.repo.tree import ROOT
 from tests.support.snapshots import answer, snapshot, with_node
 

@@ -16,7 +16,7 @@ from model.vms.guest_network import FloatingAddress
 from orchestrator.clients.client_process import LAST_OUTPUT_S, ClientBroken, ClientProcess, client_command
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.recording.application import ApplicationClient, ApplicationTiming, find_application
-from orchestrator.verdict.history import HistoryFile
+from runs.verdict.history import HistoryFile
 from tests.support.timing import TIMEOUT_S
 
 ADDRESS = ["127.0.0.1", 1]

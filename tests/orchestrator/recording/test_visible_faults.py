@@ -10,7 +10,7 @@ from model.scenario.link_changes import LinkFault, rules_after
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.recording.visible_faults import link_fault, process_faults
-from orchestrator.verdict.records import FaultImpact
+from runs.verdict.records import FaultImpact
 from sim.faults.labs import Plan
 
 CLUSTER = Plan(3, 1).definition()

@@ -11,7 +11,7 @@ from model.lab.scenario_file import parse
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.scenario import run
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.lab import lab_for
@@ -40,7 +40,7 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
 
         # The cluster still reports D2 as Online when its host has lost the clients' network.
         for node in driver.definition.nodes:
-            await faults.cut(driver, node.name, ["network:Production"])
+            await injection.cut(driver, node.name, ["network:Production"])
         addresses = (await driver.addresses()).vms
         assert (await observer.snapshot()).unhealthy()[:2] == [  # the leader may already know that D2 has no target
             "D1 does not serve clients: the application in the VM has crashed",

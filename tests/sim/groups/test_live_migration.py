@@ -42,13 +42,13 @@ def kinds(world: CheckedWorld, kind: FactKind, began: int) -> list[str]:
 @pytest.mark.conforms("live-migration")
 def test_live_migration_causes_no_reboot_and_no_failed_request() -> None:
     world = lab(1)
-    boots = world.machines[ONE].guests["D1"].guest.boots
+    boots = world.machines[ONE].vms["D1"].core.boots
     began, requested, acknowledged = world.now, world.clients.request_count, world.clients.acknowledged_count
     submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
-    assert world.machines[TWO].guests["D1"].guest.boots == boots
+    assert world.machines[TWO].vms["D1"].core.boots == boots
     sent, completed = world.clients.request_count - requested, world.clients.acknowledged_count - acknowledged
     assert sent > 100
     assert sent - completed <= 1  # one may still be in flight
@@ -59,11 +59,11 @@ def test_live_migration_causes_no_reboot_and_no_failed_request() -> None:
 
 def test_move_by_shutdown_reboots_vm() -> None:
     world = lab(1)
-    boots = world.machines[ONE].guests["D1"].guest.boots
+    boots = world.machines[ONE].vms["D1"].core.boots
     submit(world, op.Move("D1", "HyperV-2", type="shutdown"))
     wait(world, 20)
     assert owners(world) == {"D1": TWO}
-    assert world.machines[TWO].guests["D1"].guest.boots == boots + 1
+    assert world.machines[TWO].vms["D1"].core.boots == boots + 1
 
 
 @pytest.mark.conforms("live-migration")
@@ -116,12 +116,12 @@ def test_excess_migrations_are_queued(profile: str, limit: int) -> None:
 
 def test_drain_live_migrates_vms() -> None:
     world = lab(1, 1)
-    boots = {name: sim.guest.boots for name, sim in world.machines[ONE].guests.items()}
+    boots = {name: sim.core.boots for name, sim in world.machines[ONE].vms.items()}
     submit(world, op.Pause("HyperV-1", drain=True))
     wait(world, 20)
     where = owners(world)
     assert ONE not in where.values()
-    assert {name: world.machines[NodeId(node)].guests[name].guest.boots for name, node in where.items()} == boots
+    assert {name: world.machines[NodeId(node)].vms[name].core.boots for name, node in where.items()} == boots
 
 
 @pytest.mark.conforms("compressed-migration")

@@ -23,7 +23,7 @@ def power(world: CheckedWorld, *actions: op.PowerAction) -> None:
 
 
 def is_suspended(world: CheckedWorld) -> bool:
-    return world.machines[group_of(world, "D1").owner].guests["D1"].guest.suspended
+    return world.machines[group_of(world, "D1").owner].vms["D1"].core.suspended
 
 
 @pytest.mark.parametrize(

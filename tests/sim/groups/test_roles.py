@@ -300,7 +300,7 @@ def test_quorum_loss_ends_role_despite_hung_monitor_and_keeps_vm() -> None:
     FaultInjector(world).inject(PartitionNodes(side=("HyperV-1",)))
     wait(world, 25)
     assert host.monitor.groups() == set()
-    assert set(host.guests) == {"D1"}
+    assert set(host.vms) == {"D1"}
     FaultInjector(world).inject(RepairAll())
     wait(world, 120)
     assert world.checker.problems() == []

@@ -9,7 +9,7 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import CutNetwork, Fault, HealLinks
 from model.values import replace
-from node.core.guest.interface import Append
+from node.core.vm.interface import Append
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -49,13 +49,13 @@ def test_vm_is_live_migrated_to_host_with_link() -> None:
     """Event 1255 gives the reason. D1 goes to node 3 because node 2 has no link either; D2 stays."""
     world = running()
     machines = world.machines
-    boots = machines[NodeId(1)].guests["D1"].guest.boots
+    boots = machines[NodeId(1)].vms["D1"].core.boots
     began = inject(world, UNPLUG, 1, 2)
     wait(world, 4)
     assert owners(world) == {"D1": 1, "D2": 1}, "the link has one LooksAlive interval to recover"
     wait(world, 20)
     assert owners(world) == {"D1": 3, "D2": 1}
-    assert machines[NodeId(3)].guests["D1"].guest.boots == boots, "the VM should not reboot"
+    assert machines[NodeId(3)].vms["D1"].core.boots == boots, "the VM should not reboot"
     (critical,) = since(world, began, FactKind.NETWORK_CRITICAL)
     assert critical.kind.event_id == 1255
     assert "'Production' has no link on HyperV-1; live-migrating the VM to HyperV-3" in critical.reason

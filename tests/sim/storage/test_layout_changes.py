@@ -101,7 +101,7 @@ def test_moved_vm_can_be_live_migrated_and_move_back() -> None:
         lab.submit(op.Move("D1"), seconds=3)
     group = database_of(lab).groups["D1"]
     assert (group.fencing_token, group.definition.disk.lun) == (5, 2)
-    assert lab.world.machines[group.owner].guests["D1"].guest.boots == 1
+    assert lab.world.machines[group.owner].vms["D1"].core.boots == 1
     assert_serves(lab)
 
 
@@ -210,7 +210,7 @@ def test_frozen_host_of_a_removed_vm_cannot_write_to_its_successor(volumes: int)
     assert (new.disk.lun, new.disk.extent) == (old.disk.lun, old.disk.extent)
     lab.do(ThawProcess("HyperV-1"), seconds=10)
     assert lab.world.checker.refused
-    assert lab.world.machines[database_of(lab).groups["D1"].owner].guests["D1"].guest.boots == 1
+    assert lab.world.machines[database_of(lab).groups["D1"].owner].vms["D1"].core.boots == 1
     assert_serves(lab)
 
 

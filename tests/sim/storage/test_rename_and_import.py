@@ -11,7 +11,7 @@ from model.values import replace
 from model.vms import configuration, vm_settings
 from model.vms.real_machine import mac_address
 from node.core.disk_status import vhd_view
-from orchestrator.operate.register_vm import operations_for
+from orchestrator.operate.procedures.register_vm import operations_for
 from tests.sim.storage.data_vhd import ATTACH, DATA
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import database_of

@@ -19,7 +19,7 @@ from sim.checkers.volume_access import VolumeAccessChecker
 from sim.faults.labs import Plan
 from sim.faults.run_seed import run_history
 from sim.faults.schedule import ScheduledAction
-from sim.world.vm import SimGuest
+from sim.world.vm import SimulatedVm
 from tests.sim.lab import leader, owners, requested, send_request, wait
 from tests.sim.storage.volumes import ALL_DIRECT, ONE, THREE, TWO, cut, reconnect, relay_of, since, states
 
@@ -47,11 +47,11 @@ def record(world: CheckedWorld) -> Volume:
 
 def writers(world: CheckedWorld) -> set[str]:
     """Return the VMs whose journals grow in the next five seconds."""
-    before: dict[SimGuest, int] = {}
+    before: dict[SimulatedVm, int] = {}
     for machine in world.machines.values():
-        before |= {vm: vm.guest.sequence for vm in machine.guests.values()}
+        before |= {vm: vm.core.sequence for vm in machine.vms.values()}
     wait(world, 5)
-    return {vm.group for vm, sequence in before.items() if vm.guest.sequence > sequence}
+    return {vm.group for vm, sequence in before.items() if vm.core.sequence > sequence}
 
 
 def nodes_with(world: CheckedWorld, kind: FactKind) -> set[NodeId]:

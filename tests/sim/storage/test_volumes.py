@@ -108,7 +108,7 @@ def test_second_path_is_used_once_key_is_registered_on_both() -> None:
     link.cut_out = link.cut_in = False
     wait(world, 20)
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
-    assert len(world.machines[ONE].guests["D1"].guest._channel._paths[world.definition.volumes[0].lun]) == 2
+    assert len(world.machines[ONE].vms["D1"].core._channel._paths[world.definition.volumes[0].lun]) == 2
 
 
 @pytest.mark.simulates(70_000)

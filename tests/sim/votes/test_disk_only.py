@@ -63,7 +63,7 @@ def test_losing_the_disk_loses_quorum() -> None:
     injector.inject(KillArray())
     wait(world, 60)
     assert {fact.node for fact in since(world, began, FactKind.QUORUM_LOST)} == {1, 2, 3}
-    assert not any(machine.guests for machine in world.machines.values())
+    assert not any(machine.vms for machine in world.machines.values())
     injector.inject(StartArray())
     wait(world, 90)
     assert set(owners(world)) == {"D1", "D2", "D3"}

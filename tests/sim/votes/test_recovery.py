@@ -9,9 +9,9 @@ from model.cluster.vocabulary import US_PER_S, GroupState, NodeId
 from model.history.facts import FactKind
 from model.links.table import LinkKind
 from model.values import replace
-from node.core.guest.interface import Append
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
+from node.core.vm.interface import Append
 from sim.checkers.lab import CheckedWorld
 from sim.faults.run_seed import Plan, run_seed
 from sim.world.machine import Machine
@@ -201,7 +201,7 @@ def test_regroup_delay_postpones_failover() -> None:
         world = CheckedWorld(definition, seed=1)
         world.start()
         world.run_for(60 * US_PER_S)
-        victim = next(m for m in world.machines.values() if m.guests and not m.core.state.leads)
+        victim = next(m for m in world.machines.values() if m.vms and not m.core.state.leads)
         began = world.now
         victim.kill()
         world.run_for(1)
@@ -269,7 +269,7 @@ def test_node_frozen_between_effects_is_checked_after_it_completes_them() -> Non
         for online, wait_us in ((False, 20 * US_PER_S), (True, US_PER_S // 5)):
             machine.deliver(ev.Requested(TICKET, Request(op.Online("D1") if online else op.Offline("D1"))))
             world.run_for(wait_us)
-        assert sorted(machine.guests) == ["D1", "D2"], "D1 should be booting, so that it turns off immediately"
+        assert sorted(machine.vms) == ["D1", "D2"], "D1 should be booting, so that it turns off immediately"
         machine.freeze(effects)
         machine.deliver(ev.Requested(TICKET, Request(op.Offline("D1"))))
         world.run_for(5 * US_PER_S)

@@ -45,7 +45,7 @@ def test_preferred_site_wins_tie_and_survives_partition() -> None:
     assert set(owners(world).values()) <= {NodeId(node) for node in PARIS}
     assert len(owners(world)) == 4
     for node in ROME:
-        assert not world.machines[NodeId(node)].guests
+        assert not world.machines[NodeId(node)].vms
 
 
 @pytest.mark.conforms("preferred-site")

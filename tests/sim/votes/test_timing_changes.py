@@ -140,9 +140,9 @@ def test_isolated_node_follows_a_changed_resiliency_period() -> None:
     isolated = follower(world)
     FaultInjector(world).inject(PartitionNodes(side=(isolated.name,)))
     wait(world, 28)
-    assert isolated.guests
+    assert isolated.vms
     wait(world, 10)
-    assert not isolated.guests
+    assert not isolated.vms
     assert world.checker.problems() == [f"node {isolated.node} has not joined"]
 
 
@@ -152,4 +152,4 @@ def test_running_vm_follows_changed_disk_timeouts() -> None:
     (machine,) = world.machines.values()
     FaultInjector(world).inject(CutArray(machine.name))
     wait(world, 20)
-    assert not machine.guests
+    assert not machine.vms

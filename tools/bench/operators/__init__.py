@@ -26,7 +26,7 @@ from model.values import replace
 from orchestrator.clients.probe import Probe
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.operate.faults import injection
 from orchestrator.operate.operations import perform
 from tools.bench.harness import BenchRun, entry, option, progress, random_seed
 from tools.bench.labs import DEADLINE_S, lost_writes, make_lab, running
@@ -64,11 +64,11 @@ async def _kill_nodes(observer: Observer, chance: random.Random, end_s: float) -
         follower = chance.choice([node for node in NODES if node != best.leader])
         role, victim = ("follower", follower) if killed.total() % 2 else ("leader", best.leader)
         name = observer.driver.definition.node_name(NodeId(victim))
-        await faults.kill(observer.driver, name)
+        await injection.kill(observer.driver, name)
         progress(f"killed {name}, a {role}")
         killed[role] += 1
         await asyncio.sleep(chance.uniform(0, MAX_DOWN_S))
-        await faults.start(observer.driver, name)
+        await injection.start(observer.driver, name)
     return killed
 
 

@@ -14,7 +14,7 @@ from frontends.api.windows.file_servers import admin_share, file_servers
 from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState, ResourceState
-from orchestrator.observe.inventory import witness_name
+from orchestrator.observe.tables.inventory import witness_name
 
 _FREE_SPACE: Final = ("FreeSpace", "UsedSpace", "PercentFree", "SizeRemaining")
 _SIZES: Final = {

@@ -18,7 +18,7 @@ from model.errors import Exit, Failure, not_emulated
 from model.status.lun_survey import LunKind
 from model.values import replace
 from orchestrator.disks.whole_luns import format_lun
-from orchestrator.operate import luns
+from orchestrator.operate.storage import luns
 
 from . import storage
 

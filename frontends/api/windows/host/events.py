@@ -13,7 +13,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.event_ids import EVENTS
 from model.history.fact_codes import FactCode
 from model.lab.windows import LEVELS, WINDOWS_KEYS
-from orchestrator.observe import logs
+from orchestrator.observe.events import logs
 
 from .entries import built_in, entries
 

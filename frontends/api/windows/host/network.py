@@ -11,7 +11,7 @@ from model.cluster.network_states import InterfaceState
 from model.cluster.settings import CLUSTER_ADDRESS
 from model.cluster.vocabulary import ResourceState
 from model.lab.windows import local_drives
-from orchestrator.observe import inventory
+from orchestrator.observe.tables import inventory
 
 _SHARES: Final = (
     ("ADMIN$", "C:\\Windows", "Remote Admin", 0x80000000),

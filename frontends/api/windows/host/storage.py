@@ -17,7 +17,7 @@ from model.errors import not_emulated
 from model.lab.windows import LocalDrive, local_drives
 from model.status.view import VolumeView
 from model.values import replace
-from orchestrator.observe import inventory
+from orchestrator.observe.tables import inventory
 
 SYSTEM_DISK: Final = MAX_LUNS
 """The number of the disk that holds C:. Any lower number may be that of a LUN, and higher ones are local."""

@@ -16,7 +16,7 @@ from node.core.disk import bitmaps, copying
 from node.core.disk.interface import ReadDisk, Transferred, WriteDisk
 from node.core.interface.disk_tasks import AllowSwitch, DiskTarget, FencedDisk, MergeLayers, MoveDisks, NewLeaves
 from node.core.interface.effects import SubmitScsi
-from tests.node.core.guest.guest_bench import LUN, A, B, Bench, Lun
+from tests.node.core.vm.vm_bench import LUN, A, B, Bench, Lun
 
 SECTORS = 24
 DISKS = (1, 2)

@@ -10,7 +10,6 @@ from model.storage.layers import BITS_PER_BLOCK, LayerTree
 from model.storage.scsi import UNKNOWN, OrWrite, Read, Unmap, Write
 from model.storage.vhd import footer_problem
 from node.core.disk.interface import MEMORY, DrivesChanged, ReadDisk, Transferred, WriteDisk
-from node.core.guest.interface import GuestOnline, MemorySaved, SaveGuest, Stopped
 from node.core.interface.disk_tasks import (
     AllowSwitch,
     CancelTask,
@@ -23,7 +22,8 @@ from node.core.interface.disk_tasks import (
     NewLeaves,
     PauseTask,
 )
-from tests.node.core.guest.guest_bench import DISK, LUN, Bench, Lun
+from node.core.vm.interface import MemorySaved, SaveState, Stopped, VmOnline
+from tests.node.core.vm.vm_bench import DISK, LUN, Bench, Lun
 
 OTHER = LunId(3)
 OLD = b"o" * BLOCK_BYTES
@@ -175,7 +175,7 @@ def test_detachment_waits_for_outstanding_writes_and_rejects_later_requests() ->
 
 def test_saved_state_moves_with_its_disk_and_is_restored_once() -> None:
     first = running()
-    first.feed(SaveGuest("asked", 1))
+    first.feed(SaveState("asked", 1))
     first.feed(WriteDisk(1, MEMORY, 0, NEW))
     first.feed(MemorySaved(300))
     assert first.stopped == Stopped("saved", "asked")
@@ -183,7 +183,7 @@ def test_saved_state_moves_with_its_disk_and_is_restored_once() -> None:
     idle.feed(MOVE)
     idle.feed(AllowSwitch())
     bench = successor(idle, *idle.guest.trees).power_on()
-    assert bench.seen == [GuestOnline(bench.guest.fencing_token, restored=True, saved_bytes=300)]
+    assert bench.seen == [VmOnline(bench.guest.fencing_token, restored=True, saved_bytes=300)]
     assert read(bench, disk=MEMORY) == NEW
     last = successor(bench, *idle.guest.trees).power_on()
-    assert last.seen == [GuestOnline(last.guest.fencing_token)]
+    assert last.seen == [VmOnline(last.guest.fencing_token)]

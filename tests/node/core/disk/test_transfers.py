@@ -19,9 +19,9 @@ from model.storage.scsi import (
     Write,
 )
 from node.core.disk.interface import MAX_TRANSFERS, Frozen, PathAllowed, ReadDisk, Thawed, Transferred, WriteDisk
-from node.core.guest.interface import PauseGuest, Suspend
 from node.core.interface.events import PathChanged
-from tests.node.core.guest.guest_bench import DISK, DISK_TIMEOUT_US, LUN, A, B, Bench, Lun
+from node.core.vm.interface import PauseForMigration, Suspend
+from tests.node.core.vm.vm_bench import DISK, DISK_TIMEOUT_US, LUN, A, B, Bench, Lun
 
 BLOCKS = 2 * MAX_TRANSFER_BLOCKS
 DATA = b"\1" * BLOCK_BYTES
@@ -153,8 +153,8 @@ def test_reservation_conflict_stops_the_vm_without_a_reply(results: tuple[Result
     assert (bench.stopped.cause, replies(bench)) == ("fenced", {})
 
 
-@pytest.mark.parametrize("pause", [PauseGuest(1), Suspend(True)], ids=["migration", "full volume"])
-def test_paused_vm_can_finish_its_io(pause: PauseGuest | Suspend) -> None:
+@pytest.mark.parametrize("pause", [PauseForMigration(1), Suspend(True)], ids=["migration", "full volume"])
+def test_paused_vm_can_finish_its_io(pause: PauseForMigration | Suspend) -> None:
     bench = real_vm(answers=True)
     bench.feed(pause)
     bench.feed(WriteDisk(1, DISK, 0, DATA))

@@ -19,11 +19,11 @@ from model.cluster.vocabulary import (
 from model.storage.journal import RecordKind
 from model.values import replace
 from node.core.database.database import Database
-from node.core.guest.interface import Continue, Fetch, GuestOnline, Paused, PauseGuest, PowerOff, Refuse
 from node.core.interface.commands import AssignGroup, BeginMove, CancelMigration, NodeUp, ReportGroup, SetDesired
-from node.core.interface.messages import GuestImage
+from node.core.interface.messages import MemoryImage
 from node.core.migration.handover import admitted
-from tests.node.core.guest.guest_bench import Bench, Lun
+from node.core.vm.interface import Continue, Fetch, Paused, PauseForMigration, PowerOff, Refuse, VmOnline
+from tests.node.core.vm.vm_bench import Bench, Lun
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 LIFE = Incarnation(1)
@@ -128,7 +128,7 @@ def test_2008_r2_migrates_one_vm_between_two_hosts() -> None:
     assert names(made, defaults("ws2008r2")) == {"D1", "D3"}
 
 
-def image_of(bench: Bench) -> GuestImage:
+def image_of(bench: Bench) -> MemoryImage:
     (paused,) = (effect for effect in bench.seen if isinstance(effect, Paused))
     return paused.image
 
@@ -137,7 +137,7 @@ def test_pause_waits_for_the_outstanding_write_and_queues_new_ones() -> None:
     bench = Bench().power_on()
     bench.answer = lambda submit: None
     bench.append("in flight")
-    bench.feed(PauseGuest(7))
+    bench.feed(PauseForMigration(7))
     bench.append("held", first=2)
     assert not [effect for effect in bench.seen if isinstance(effect, Paused)]
     bench.reply()
@@ -149,7 +149,7 @@ def test_pause_waits_for_the_outstanding_write_and_queues_new_ones() -> None:
 def test_resumed_guest_writes_its_queued_appends() -> None:
     """An aborted migration delays clients but causes no errors."""
     bench = Bench().power_on()
-    bench.feed(PauseGuest(7))
+    bench.feed(PauseForMigration(7))
     bench.append("held")
     bench.feed(Fetch(2, 1, 1))
     assert bench.acknowledged == {}
@@ -159,37 +159,37 @@ def test_resumed_guest_writes_its_queued_appends() -> None:
 
 def test_migrated_guest_returns_queued_requests_for_redirection() -> None:
     bench = Bench().power_on()
-    bench.feed(PauseGuest(7))
+    bench.feed(PauseForMigration(7))
     bench.append("held")
     bench.feed(Fetch(2, 1, 1))
     bench.feed(PowerOff("its owner is node 2", "moved"))
     assert {(e.ticket, e.code) for e in bench.seen if isinstance(e, Refuse)} == {(1, "moved"), (2, "moved")}
 
 
-def moved(lun: Lun, image: GuestImage) -> Bench:
+def moved(lun: Lun, image: MemoryImage) -> Bench:
     return Bench(lun=lun, fencing_token=2, node=2, image=image).power_on()
 
 
 def test_guest_resumes_from_memory_without_booting() -> None:
     source = Bench().power_on()
     source.append("before")
-    source.feed(PauseGuest(1))
+    source.feed(PauseForMigration(1))
     target = moved(source.lun, image_of(source))
     target.append("after")
     records = source.lun.journal().records
     assert [record.kind for record in records] == [RecordKind.BOOT, RecordKind.DATA, RecordKind.RESUME, RecordKind.DATA]
     assert {record.boots for record in records} == {1}
-    assert [e.resumed for e in target.seen if isinstance(e, GuestOnline)] == [True]
+    assert [e.resumed for e in target.seen if isinstance(e, VmOnline)] == [True]
 
 
 def test_guest_boots_if_the_disk_is_newer_than_its_memory() -> None:
     source = Bench().power_on()
-    source.feed(PauseGuest(1))
+    source.feed(PauseForMigration(1))
     image = image_of(source)
     source.feed(Continue())
     source.append("newer")
     target = moved(source.lun, image)
-    assert [e.resumed for e in target.seen if isinstance(e, GuestOnline)] == [False]
+    assert [e.resumed for e in target.seen if isinstance(e, VmOnline)] == [False]
     records = source.lun.journal().records
     assert [record.kind for record in records] == [RecordKind.BOOT, RecordKind.DATA, RecordKind.BOOT]
     assert source.lun.journal().broken is None

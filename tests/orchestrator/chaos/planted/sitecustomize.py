@@ -7,8 +7,8 @@ import os
 from unittest.mock import patch
 
 from model.cluster.vocabulary import LunId
-from node.core.guest.interface import Acknowledge, Append, Refuse
-from node.core.guest.journal_workload import JournalWorkload
+from node.core.vm.interface import Acknowledge, Append, Refuse
+from node.core.vm.journal_workload import JournalWorkload
 from san.core.reservations import Reservations
 from san.target.backing_store import Media
 

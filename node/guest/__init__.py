@@ -1,1 +1,0 @@
-"""Runs VMs on a host: the timers, sockets and programs around the guest core in `node/core/guest`."""

@@ -1,0 +1,1 @@
+"""Runs the guest of a real VM in QEMU."""

@@ -1,0 +1,1 @@
+"""Read, follow and format the facts that the nodes record."""

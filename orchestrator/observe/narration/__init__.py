@@ -1,0 +1,1 @@
+"""How a demo reports its progress."""

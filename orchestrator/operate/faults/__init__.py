@@ -1,0 +1,1 @@
+"""Inject faults into a running lab, and repair them."""

@@ -1,0 +1,81 @@
+"""Find, kill and start a site or rack of a running lab. `model.scenario.fault_domains` decides what that means."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Sequence
+from typing import Final
+
+from model.cluster.definition import ClusterDefinition
+from model.errors import Exit, Failure, find
+from model.scenario.fault_domains import SITE, domains, expand
+from model.scenario.faults import (
+    Fault,
+    KillArray,
+    KillProcess,
+    KillWitness,
+    StartArray,
+    StartProcess,
+    StartWitness,
+    target_of,
+)
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.state import ProcessState
+from orchestrator.operate.done import OperationResult
+
+_SERVICES: Final = {
+    KillArray: "san",
+    StartArray: "san",
+    KillWitness: "witness",
+    StartWitness: "witness",
+}
+
+
+def processes_of(cluster: ClusterDefinition, fault: Fault) -> list[str]:
+    """Return the names of the processes that a kill or start of a site or rack acts on."""
+    return [target_of(part) or _SERVICES[part.kind] for part in expand(cluster, fault)]
+
+
+async def kill(driver: Driver, name: str) -> OperationResult:
+    """Kill all processes of a site or rack simultaneously."""
+    fault = KillProcess(domain_named(driver, name))
+    undo = f"hvc start {shlex.quote(fault.target)}"
+    names = await _processes(driver, fault, dead=False)
+    if not names:
+        raise Failure(Exit.REFUSED, f"nothing is running in {fault.target}", f"if it is dead, start it with `{undo}`")
+    await asyncio.gather(*(driver.kill(name) for name in names))
+    return OperationResult(f"{fault.target} killed: {', '.join(names)}", "start it again", undo)
+
+
+async def start(driver: Driver, name: str) -> OperationResult:
+    """Start the dead processes of a site or rack."""
+    fault = StartProcess(domain_named(driver, name))
+    names = await _processes(driver, fault, dead=True)
+    if not names:
+        raise Failure(Exit.REFUSED, f"no process in {fault.target} is dead", "see `hvc status`")
+    await asyncio.gather(*(driver.start(name) for name in names))
+    return OperationResult(f"{fault.target} started: {', '.join(sorted(names))}")
+
+
+def domain_named(driver: Driver, name: str) -> str:
+    """Look up a site or rack, ignoring case. Raises Failure NOT_FOUND."""
+    known = domains(driver.definition)
+    if not known:
+        raise Failure(Exit.NOT_FOUND, "the lab has no sites or racks", "set `site` or `rack` on its nodes")
+    return find("site or rack", name, known)
+
+
+def other_site(driver: Driver, target: str, other: Sequence[str]) -> tuple[str, ...]:
+    """Look up the far end of a link between sites, if one is given. Raises Failure NOT_FOUND or USAGE."""
+    known = domains(driver.definition)
+    if len(other) > 1 or not all(name.lower().startswith(SITE) for name in ((target, *other) if other else ())):
+        remedy = "give one site or rack, or give two sites to select the link between them"
+        raise Failure(Exit.USAGE, f"{target} has no link to {', '.join(other)}", remedy)
+    sites = [process for process in known if process.startswith(SITE) and process != target]
+    return tuple(find("other site", site_name, sites) for site_name in other)
+
+
+async def _processes(driver: Driver, fault: Fault, *, dead: bool) -> list[str]:
+    wanted = {member.name for member in await driver.members() if (member.state is ProcessState.DEAD) is dead}
+    return [name for name in processes_of(driver.definition, fault) if name in wanted]

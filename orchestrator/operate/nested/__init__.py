@@ -1,0 +1,1 @@
+"""Reach the guest clusters that run in the VMs of a lab."""

@@ -1,0 +1,1 @@
+"""The steps around the operations on LUNs, volumes, disks and checkpoints."""

@@ -1,0 +1,140 @@
+"""The steps around the operations that move groups, take them offline and bring them online."""
+
+from __future__ import annotations
+
+import shlex
+
+from model import operations as op
+from model.cluster.core_groups import PENDING_STATES, WITNESS
+from model.cluster.definition import ClusterDefinition
+from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
+from model.errors import Exit, Failure
+from model.history.brief import with_node_names
+from model.reply_codes import ReplyNote
+from model.status.view import View
+from model.values import replace
+from orchestrator.driver.driver import Driver
+from orchestrator.observe.observer import REQUEST_S, Observer
+from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.tables.inventory import core_groups, core_owner
+from orchestrator.operate.done import OperationResult
+from orchestrator.operate.following import follow, send_and_follow
+from orchestrator.operate.requests import OutgoingRequest, send
+from orchestrator.operate.steps import Caller, run
+
+
+def group_name(driver: Driver, name: str) -> str:
+    """Return the name of the group that matches `name`, ignoring case. Raises Failure as `KnownLayout.find` does."""
+    return driver.known_layout.find("VM", name, (group.name for group in driver.definition.groups))
+
+
+@run.register
+async def _move(operation: op.Move, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    if _names_core_group(observer.driver.definition, operation.vm, CORE_GROUP):
+        return await _move_core_group(operation, caller)
+    text = await send_and_follow(operation, operation.vm, caller)
+    if text is not None:
+        return OperationResult(with_node_names(text, observer.driver.definition))
+    snapshot = await observer.poll()
+    name = group_name(observer.driver, operation.vm)
+    row = snapshot.group(name)
+    where = "" if row is None else f" to {snapshot.node_name(row.moving_to or row.owner)}"
+    return OperationResult(f"{name} is moving{where}; see `hvc get group {shlex.quote(name)}`")
+
+
+def _names_core_group(definition: ClusterDefinition, name: str, core_group: str) -> bool:
+    """Return True if `name` means a core group. One of the lab's own groups may have that name instead."""
+    return name.lower() == core_group.lower() and all(group.name.lower() != name.lower() for group in definition.groups)
+
+
+@run.register
+async def _set_online(operation: op.Online | op.Offline, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    online = isinstance(operation, op.Online)
+    if _names_core_group(observer.driver.definition, operation.name, AVAILABLE_STORAGE):
+        # Its state follows from the paths of its owner, which the database does not have.
+        storage = next(row for row in core_groups(await observer.poll()) if row["name"] == AVAILABLE_STORAGE)
+        if storage["state"] == ("ONLINE" if online else "OFFLINE"):
+            state = "online" if online else "offline"
+            return OperationResult(f"{AVAILABLE_STORAGE} is {state} already", notes=(ReplyNote.UNCHANGED,))
+    request = OutgoingRequest(observer, operation)
+    text = await follow(request, operation.name, caller)
+    if not online:
+        return OperationResult(text or f"{operation.name} is being taken offline", notes=request.notes)
+    result = OperationResult(text or f"{operation.name} is being brought online", notes=request.notes)
+    return await _start_result(observer, operation.name, result)
+
+
+async def _start_result(observer: Observer, name: str, result: OperationResult) -> OperationResult:
+    """Return the result of a start. If the cluster saw nothing to do, warn about a group that is not served."""
+    groups = {group.name.lower(): group.name for group in observer.driver.definition.groups}
+    group = groups.get(name.lower())
+    if group is None or ReplyNote.UNCHANGED not in result.notes:
+        return result
+    reason = (await observer.snapshot()).why_unserved(group)
+    if not reason:
+        return result
+    return replace(result, warnings=(f"{group} does not serve clients: {reason}; see `hvc why {shlex.quote(group)}`",))
+
+
+async def until_core_group_rests(caller: Caller) -> View | None:
+    """Wait until Cluster Group has no move left, and return the leader's view, or None after the caller's wait.
+
+    The leader that begins the move cannot report its end. Raises Failure if the cluster loses quorum.
+    """
+
+    def rests(now: Snapshot) -> bool:
+        best = now.best
+        if best is None or not now.has_leader or best.core.moving_to or best.core.owner != best.leader:
+            return False
+        return not best.witness or best.core.resource(WITNESS).state not in PENDING_STATES
+
+    timeout_s = REQUEST_S if caller.wait_s is None else caller.wait_s
+    try:
+        return (await caller.observer.until(rests, f"{CORE_GROUP} to move", timeout_s, needs_quorum=True)).best
+    except Failure as error:
+        if caller.wait_s is None or error.status is not Exit.TIMEOUT:
+            raise
+        return None
+
+
+async def _move_core_group(operation: op.Move, caller: Caller) -> OperationResult:
+    before = core_owner(await caller.observer.poll())
+    text = await send(caller.observer, operation)
+    view = await until_core_group_rests(caller)
+    if view is None:
+        return OperationResult(f"{text}; see `hvc get group --core`")
+    owner = caller.observer.driver.definition.node_name(view.core.owner)
+    is_target = operation.to is None or operation.to.lower() in (owner.lower(), str(view.core.owner))
+    if owner == before or not is_target:
+        raise Failure(
+            Exit.REFUSED, f"{CORE_GROUP} is on {owner}: {view.core.reason}", "see `hvc status`", code="failed"
+        )
+    return OperationResult(f"{CORE_GROUP} is on {owner}, which is now the leader")
+
+
+@run.register
+async def _power(operation: op.PowerVm, caller: Caller) -> OperationResult:
+    """Perform a power action. The database does not show when the owner has paused or resumed the VM, so ask it."""
+    observer = caller.observer
+    request = OutgoingRequest(observer, operation)
+    text = await follow(request, operation.vm, caller)
+    if text is None:
+        return OperationResult(f"{operation.vm} is changing its state; see `hvc get vm -o wide`")
+
+    def owner_has_acted(now: Snapshot) -> bool:
+        group = now.group(group_name(observer.driver, operation.vm))
+        if not now.is_settled:
+            return False
+        if group is None:
+            return True
+        on_owner = now.run(group)
+        return on_owner is None or on_owner.suspended is group.paused
+
+    if operation.action in ("pause", "resume", "start"):
+        await observer.until(owner_has_acted, f"the owner of {operation.vm} to {operation.action} it", REQUEST_S)
+    result = OperationResult(text, notes=request.notes)
+    if operation.action in ("resume", "start"):
+        return await _start_result(observer, operation.vm, result)
+    return result

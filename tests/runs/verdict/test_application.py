@@ -1,0 +1,213 @@
+"""The checks of the application in the guests, on imagined histories."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.scenario.criteria import Criteria
+from orchestrator.chaos import html_report
+from runs.verdict import records as rec
+from runs.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from runs.verdict.application_timeline import ApplicationTimeline
+from runs.verdict.availability import ACCOUNTED
+from runs.verdict.check import NOT_CHECKED
+from runs.verdict.conduct import COVERED
+from runs.verdict.judge import judge
+from runs.verdict.report import context_lines
+from tests.runs.verdict.histories import ImaginedRun
+
+
+class ApplicationRun(ImaginedRun):
+    """The members `a` and `b` have stored 1 before a split, 2 and 3 during it and 6 after it, but maybe not 4."""
+
+    def __init__(self, *, leader_moves: bool = True, serves_again: bool = True) -> None:
+        super().__init__(Criteria())
+        self.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
+        self.add(rec.ApplicationWriting(is_on=True))
+        self.add(rec.LeadersObserved(("b",)))
+        self.add(rec.LeadersObserved(("a",)))
+        self.write(1)
+        self.add(rec.FaultBegan(1, "split-guests", "split-guests a", rec.FaultImpact.LASTING, absent=("a",)))
+        self.write(2)
+        if leader_moves:
+            self.add(rec.LeadersObserved(("b",)))
+            self.write(3, member="b")
+        self.add(rec.FaultEnded(1))
+        self.write(6, "" if serves_again else "refused")
+        self.write(4, "no reply")
+        self.add(rec.ApplicationWriting(is_on=False))
+
+    def write(self, value: int, error: str = "", *, member: str = "a") -> None:
+        self.serve(1)
+        self.add(rec.ApplicationWrite(member, self.now_s, value, error))
+
+    def read(self, **values: tuple[int, ...]) -> None:
+        errors = {member: "refused" for member in "ab" if member not in values}
+        self.add(rec.ApplicationRead(self.now_s, values, errors))
+
+
+@pytest.mark.parametrize(
+    ("values", "problems"),
+    [
+        ({"a": (1, 2, 3, 6), "b": (1, 2, 3, 6)}, {}),
+        ({"a": (1, 2, 3, 4, 6), "b": (1, 2, 3, 4, 6)}, {}),
+        ({"a": (1, 3, 6), "b": (1, 3, 6)}, {KEEPS_WRITES: "failed"}),
+        ({"a": (1, 2, 3, 5, 6), "b": (1, 2, 3, 5, 6)}, {KEEPS_WRITES: "failed"}),
+        ({"a": (1, 2, 3, 6), "b": (1, 3, 6)}, {AGREES: "failed"}),
+        ({"a": (1, 2, 3, 6)}, {KEEPS_WRITES: "inconclusive", SERVES: "failed"}),
+    ],
+    ids=["sound", "unacknowledged write is stored", "lost", "invented", "disagreement", "a member cannot be read"],
+)
+def test_read_decides_the_checks(values: dict[str, tuple[int, ...]], problems: dict[str, str]) -> None:
+    run = ApplicationRun()
+    run.read(**values)
+    assert run.problems() == problems
+
+
+def test_run_without_a_read_cannot_pass() -> None:
+    assert ApplicationRun().problems() == {KEEPS_WRITES: "inconclusive"}
+
+
+def test_value_that_comes_back_was_still_lost() -> None:
+    run = ApplicationRun()
+    run.read(a=(1, 3, 6), b=(1, 3, 6))
+    run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
+    assert run.problems() == {KEEPS_WRITES: "failed"}
+
+
+def test_run_cannot_pass_if_the_leader_was_attacked_and_never_replaced() -> None:
+    run = ApplicationRun(leader_moves=False)
+    run.read(a=(1, 2, 6), b=(1, 2, 6))
+    assert run.problems() == {FAILS_OVER: "inconclusive"}
+
+
+def test_application_that_stays_read_only_fails() -> None:
+    run = ApplicationRun(serves_again=False)
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert run.problems() == {SERVES: "failed"}
+
+
+def test_write_that_is_acknowledged_after_the_time_for_a_recovery_does_not_save_the_run() -> None:
+    run = ApplicationRun(serves_again=False)
+    run.add(rec.ApplicationWriting(is_on=False, gave_up=True))
+    run.write(5)
+    run.read(a=(1, 2, 3, 5), b=(1, 2, 3, 5))
+    assert run.problems() == {SERVES: "failed"}
+
+
+def test_late_reply_to_an_old_write_does_not_hide_the_recovery() -> None:
+    run = ApplicationRun()
+    run.add(rec.ApplicationWrite("b", 100.0, 5))
+    run.read(a=(1, 2, 3, 5, 6), b=(1, 2, 3, 5, 6))
+    assert run.problems() == {}
+
+
+def test_contested_floating_address_fails() -> None:
+    run = ApplicationRun()
+    run.add(rec.FloatingAddressObserved("shop", ("a", "b")))
+    run.add(rec.FloatingAddressObserved("shop", ("b",)))
+    run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
+    assert run.problems() == {ONE_HOLDER: "failed"}
+
+
+def test_reports_name_the_fault_of_a_lost_write_and_show_the_consoles() -> None:
+    run = ApplicationRun()
+    run.read(a=(1, 3, 6), b=(1, 3, 6))
+    run.add(rec.ConsoleRead("a", ("<b>demoted</b>",)))
+    history = run.end()
+    verdict = judge(history)
+    text = "\n".join(context_lines(verdict))
+    assert "1 acknowledged by a during split-guests a" in text
+    assert "<b>demoted</b>" in text
+    assert "&lt;b&gt;demoted" in html_report.render(verdict, history)
+
+
+def leadership(leader_from: str, *rounds: tuple[str, str]) -> str:
+    """Return the outcome of FAILS_OVER. Each round names the absent member, and the one that serves and leads then."""
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), leader_from))
+    run.add(rec.LeadersObserved(("a",)))
+    for number, (absent, server) in enumerate(rounds, 1):
+        run.add(rec.FaultBegan(number, "split-guests", "split-guests", rec.FaultImpact.LASTING, absent=(absent,)))
+        for member in "ab":  # the fault is not yet in force
+            run.add(rec.ApplicationWrite(member, run.now_s + 0.0005, len(run.records)))
+        run.serve(10)
+        if server:
+            run.add(rec.LeadersObserved((server,)))
+            run.add(rec.ApplicationWrite(server, run.now_s, len(run.records)))
+        run.add(rec.FaultEnded(number))
+    return next(check.outcome.name for check in judge(run.end()).checks if check.name == FAILS_OVER)
+
+
+@pytest.mark.parametrize(
+    ("leader_from", "rounds", "outcome"),
+    [
+        pytest.param("", [("a", "b"), ("b", "a")], "PASSED", id="unknown, and each member is spared"),
+        pytest.param("", [("a", ""), ("b", "a")], "INCONCLUSIVE", id="unknown, and all members forward to one"),
+        pytest.param("", [("a", "a"), ("b", "a")], "INCONCLUSIVE", id="unknown, and one member always serves"),
+        pytest.param("", [("a", "b")], "SKIPPED", id="unknown, and one member was not attacked"),
+        pytest.param("is_leader", [("a", "a"), ("a", "b")], "PASSED", id="the leader wins a split but not a pause"),
+        pytest.param("is_leader", [("a", "b"), ("b", "")], "INCONCLUSIVE", id="only the first failover works"),
+        pytest.param("is_leader", [("b", ""), ("a", "b")], "PASSED", id="writes wait for a follower"),
+    ],
+)
+def test_failover_counts_only_if_the_others_serve(
+    leader_from: str, rounds: list[tuple[str, str]], outcome: str
+) -> None:
+    assert leadership(leader_from, *rounds) == outcome
+
+
+@pytest.mark.parametrize("planned", [1, 2])
+def test_headline_names_a_covering_set_that_was_cut_short(planned: int) -> None:
+    run = ApplicationRun()
+    run.add(rec.FaultsPlanned(planned))
+    run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
+    assert (COVERED in judge(run.end()).headline) == (planned == 2)
+
+
+@pytest.mark.parametrize(
+    ("member", "fails", "is_busy", "outcome"),
+    [
+        ("D1", False, False, None),
+        ("D1", True, False, "failed"),
+        ("D1", True, True, "inconclusive"),
+        ("other", False, False, "failed"),
+    ],
+)
+def test_slow_probe_of_a_member_is_no_outage(member: str, fails: bool, is_busy: bool, outcome: str | None) -> None:
+    run = ImaginedRun(Criteria(), kind=rec.ClientKind.READER)
+    run.add(rec.ApplicationBegan((member,), (member,), (member,)))
+    run.serve()
+    sent_s = run.now_s
+    if fails:
+        run.down(1)
+    run.now_s += 5
+    run.add(rec.RequestEnded("D1", sent_s, rec.RequestOutcome.ACKNOWLEDGED))
+    if is_busy:
+        run.add(rec.MachineBusy(since_s=sent_s))
+    assert run.problems().get(ACCOUNTED) == outcome
+
+
+def test_member_that_can_no_longer_be_read_is_not_made_up_for_by_a_late_starter() -> None:
+    application = ApplicationTimeline(rec.ApplicationBegan(("a", "b", "c"), ("a", "b", "c"), ("a", "b")))
+    assert not application.examine(rec.ApplicationRead(0.0, {"b": (), "c": ()}, {"a": "corrupt"})).is_complete
+
+
+def test_members_that_always_lead_side_by_side_show_no_failover() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
+    run.add(rec.LeadersObserved(("a",)))
+    run.add(rec.LeadersObserved(("a", "b")))
+    assert FAILS_OVER in [check.name for check in judge(run.end()).checks if check.outcome is NOT_CHECKED]
+
+
+@pytest.mark.parametrize(("is_read_between", "culprit"), [(False, "first"), (True, "second")])
+def test_loss_is_put_before_the_first_fault_that_it_has_not_outlived(is_read_between: bool, culprit: str) -> None:
+    run = ApplicationRun()
+    for number, text in ((2, "first"), (3, "second")):
+        run.add(rec.FaultBegan(number, "power-cut", text))
+        run.add(rec.FaultEnded(number))
+        if is_read_between and text == "first":
+            run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert f"1 acknowledged by a before {culprit}" in "\n".join(context_lines(judge(run.end())))

@@ -1,0 +1,380 @@
+"""The verdict on imagined histories."""
+
+from __future__ import annotations
+
+import contextlib
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+from model.scenario.criteria import Criteria
+from model.values import replace
+from orchestrator.chaos.html_report import render
+from runs.verdict import records as rec
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
+from runs.verdict.check import INCONCLUSIVE, PASSED
+from runs.verdict.conduct import REPLAYED, TESTED
+from runs.verdict.history import HistoryFile, read_history
+from runs.verdict.judge import judge
+from runs.verdict.timeline import GUEST_NODE, OWN_NETWORK, RunTimeline
+from runs.verdict.writers import ONE_WRITER
+from runs.verdict.writes import NO_LOSS, compare_writes
+from tests.runs.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
+
+ATTACK = Criteria(require_failover=True)
+WATCH = Criteria(watch=True)
+
+
+def after_a_failover(criteria: Criteria = ATTACK) -> ImaginedRun:
+    run = ImaginedRun(criteria)
+    run.fail_over()
+    return run
+
+
+def test_sound_run_passes_also_from_its_file_but_no_part_of_it_does(tmp_path: Path) -> None:
+    records = after_a_failover().end()
+    with contextlib.closing(HistoryFile(tmp_path / "run.jsonl")) as history:
+        for record in records:
+            assert judge(history).outcome is not PASSED
+            history.add(record)
+        assert {check.outcome for check in judge(history).checks} == {PASSED}
+    assert list(read_history(tmp_path / "run.jsonl")) == records
+
+
+@pytest.mark.parametrize(("stalled_s", "outcome"), [(1, "failed"), (8, "inconclusive")])
+def test_late_failover_fails_unless_a_stall_explains_it(stalled_s: float, outcome: str) -> None:
+    run = ImaginedRun(ATTACK)
+    run.records.append(rec.MachineBusy(110, stalled=True, at_s=110 + stalled_s))
+    run.fail_over(ALLOWED_S + 5)
+    assert run.problems() == {FAILS_OVER: outcome}
+
+
+@pytest.mark.parametrize(
+    ("criteria", "stranded", "obstacle", "expected"),
+    [
+        (WATCH, "", "", {}),
+        (ATTACK, "", "", {FAILS_OVER: "inconclusive"}),
+        (WATCH, "no other possible owner", "", {FAILS_OVER: "failed"}),
+        (WATCH, "", "no node has 8 GB free", {FAILS_OVER: "failed"}),
+    ],
+)
+def test_early_return_of_the_host_hides_no_impossible_failover(
+    criteria: Criteria, stranded: str, obstacle: str, expected: dict[str, str]
+) -> None:
+    run = ImaginedRun(criteria)
+    run.condition = replace(run.condition, stranded=stranded)
+    run.observe()
+    run.serve()
+    run.inject()
+    run.condition = replace(run.condition, obstacle=obstacle)
+    run.observe(DEAD)
+    run.down(5)
+    run.repair()
+    assert run.problems() == expected
+
+
+@pytest.mark.parametrize(("survivable", "expected"), [(False, {}), (True, {FAILS_OVER: "failed"})])
+def test_no_failover_is_owed_without_quorum_unless_quorum_had_to_remain(
+    survivable: bool, expected: dict[str, str]
+) -> None:
+    run = ImaginedRun(Criteria())
+    run.serve()
+    run.inject(survivable=survivable)
+    run.observe(DEAD, quorum=False)
+    run.down(3 * ALLOWED_S)
+    run.repair()
+    assert run.problems() == expected
+
+
+def test_unserved_vm_on_a_working_host_is_owed_no_failover() -> None:
+    run = ImaginedRun(ATTACK)
+    run.inject()
+    run.observe({"HV3": "is dead"})
+    run.down(5)
+    assert RunTimeline(run.records).failovers() == []
+
+
+@pytest.mark.parametrize(("was_down_before", "failed"), [(True, ACCOUNTED), (False, FAILS_OVER)])
+def test_lost_host_is_not_blamed_for_a_vm_that_could_not_start_before(was_down_before: bool, failed: str) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.condition = replace(run.condition, obstacle="it cannot boot")
+    if was_down_before:
+        run.observe()
+        run.down(10)
+    run.inject()
+    run.observe({"HV3": "is dead"})
+    run.down(5)
+    run.repair()
+    assert run.problems() == {failed: "failed"}
+
+
+def test_vm_that_the_cluster_leaves_offline_has_not_failed_over() -> None:
+    run = ImaginedRun(WATCH)
+    run.condition = replace(run.condition, stranded="its priority is No Auto Start")
+    run.observe()
+    run.serve()
+    run.inject()
+    run.condition = replace(run.condition, host="HV2", wanted=False)
+    run.observe(DEAD)
+    assert run.problems()[FAILS_OVER] == "failed"
+
+
+def test_design_that_cannot_lose_another_host_fails_despite_a_failover() -> None:
+    run = ImaginedRun(ATTACK, flaws=("losing HV2 ends quorum",))
+    run.fail_over()
+    assert run.problems() == {FAILS_OVER: "failed"}
+
+
+@pytest.mark.parametrize(
+    ("impact", "client", "down_s", "fails"),
+    [
+        (rec.FaultImpact.NONE, "", 4, True),
+        (rec.FaultImpact.FAILOVER, "D2", 4, True),
+        (rec.FaultImpact.FAILOVER, "", 4, False),
+        (rec.FaultImpact.FAILOVER, "", 2 * ALLOWED_S, True),
+        (rec.FaultImpact.LASTING, "", 2 * ALLOWED_S, False),
+    ],
+)
+def test_fault_accounts_only_for_the_outage_that_it_can_cause(
+    impact: rec.FaultImpact, client: str, down_s: float, fails: bool
+) -> None:
+    run = after_a_failover()
+    run.inject(impact, client=client)
+    run.down(down_s)
+    run.repair()
+    assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "down_s", "failed"), [(None, 4, []), (None, 7, [ACCOUNTED]), (9, 7, []), (3, 1, [DOWNTIME])]
+)
+def test_watched_gap_of_unknown_cause_has_a_default_limit(
+    limit_s: float | None, down_s: float, failed: list[str]
+) -> None:
+    run = after_a_failover(replace(WATCH, max_downtime_s=limit_s))
+    run.down(down_s)
+    run.serve()
+    assert run.problems() == dict.fromkeys(failed, "failed")
+
+
+@pytest.mark.parametrize(("served_s", "expected"), [(1, {}), (5, {ACCOUNTED: "failed"})])
+def test_fault_that_a_vm_has_ridden_out_accounts_for_no_later_outage(served_s: float, expected: dict[str, str]) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.add(rec.FaultBegan(1, "cut-array", "cut HV1", onset_s=3))
+    run.observe({"HV1": "has no path to the array"})
+    run.serve(served_s)
+    run.down(10)
+    run.serve()
+    assert run.problems() == expected
+
+
+def test_run_that_ends_without_quorum_fails_while_the_vm_still_replies() -> None:
+    run = after_a_failover(WATCH)
+    run.inject()
+    run.observe(DEAD, quorum=False)
+    run.serve()
+    assert run.problems() == {SERVED: "failed"}
+
+
+def test_watch_in_which_nothing_happens_is_inconclusive() -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    assert run.problems() == {TESTED: "inconclusive"}
+
+
+def test_client_that_reaches_no_guest_is_inconclusive() -> None:
+    run = ImaginedRun(ATTACK, kind=rec.ClientKind.HOST_ONLY)
+    run.fail_over()
+    assert run.problems() == {SERVED: "inconclusive"}
+
+
+def test_writes_are_needed_before_and_after_the_faults() -> None:
+    late = ImaginedRun(WATCH)
+    late.inject()
+    late.repair()
+    assert late.problems() == {NO_LOSS: "inconclusive"}
+    early = after_a_failover()
+    early.inject()
+    assert early.problems() == {NO_LOSS: "inconclusive", SERVED: "failed"}
+
+
+@pytest.mark.parametrize("read_error", ["", "no reply"])
+def test_lost_write_fails_even_on_a_stalled_machine_and_without_a_read_back(read_error: str) -> None:
+    run = after_a_failover()
+    run.add(rec.MachineBusy(0, stalled=True))
+    del run.disk[-2:]
+    run.serve()
+    assert run.problems(read_error) == {NO_LOSS: "failed"}
+
+
+def test_unreadable_data_is_inconclusive() -> None:
+    assert after_a_failover().problems("no reply") == {NO_LOSS: "inconclusive"}
+
+
+def test_restored_checkpoint_gives_up_only_the_later_writes() -> None:
+    for kept, expected in [(5, {}), (4, {NO_LOSS: "failed"})]:
+        run = after_a_failover()
+        del run.disk[kept:]
+        run.add(rec.WritesDiscarded("D1", 5))
+        run.serve()
+        assert run.problems() == expected
+
+
+@pytest.mark.parametrize(
+    ("record", "words"),
+    [
+        (stored(19, fencing_token=0), "fencing token decreases"),
+        (stored(20), "record 20 follows record 18"),
+        (replace(stored(19), previous="x"), "does not continue the chain"),
+        (stored(19, "v4"), "stored twice"),
+        (stored(19, "invented"), "never written"),
+    ],
+)
+def test_each_kind_of_damage_to_a_journal_is_named(record: rec.StoredValue, words: str) -> None:
+    run = after_a_failover()
+    run.disk.append(record)
+    (check,) = judge(run.end()).problems
+    assert (check.name, words in check.text) == (NO_LOSS, True)
+
+
+@pytest.mark.parametrize(
+    ("part", "outcome"),
+    [
+        (rec.CommandsExecuted((write_with(2), write_with(1))), "failed"),
+        (rec.CommandsExecuted((), missed=1), "inconclusive"),
+    ],
+)
+def test_late_write_fails_and_a_gap_in_the_journal_is_inconclusive(part: rec.CommandsExecuted, outcome: str) -> None:
+    run = after_a_failover()
+    run.add(part)
+    assert run.problems() == {ONE_WRITER: outcome}
+
+
+@pytest.mark.parametrize(
+    ("criteria", "ending", "status", "outcome"),
+    [
+        (ATTACK, rec.CommandEnding.STOPPED, 0, None),
+        (ATTACK, rec.CommandEnding.STOPPED, 1, "failed"),
+        (ATTACK, rec.CommandEnding.TERMINATED, -15, "inconclusive"),
+        (ATTACK, rec.CommandEnding.TIMED_OUT, 0, "inconclusive"),
+        (WATCH, rec.CommandEnding.EXITED, 0, None),
+        (WATCH, rec.CommandEnding.STOPPED, 0, "inconclusive"),
+    ],
+)
+def test_workload_passes_only_if_it_ran_to_its_end(
+    criteria: Criteria, ending: rec.CommandEnding, status: int, outcome: str | None
+) -> None:
+    run = after_a_failover(replace(criteria, workload="./load"))
+    run.add(rec.CommandEnded("workload", ending, status))
+    assert run.problems().get("--workload succeeds") == outcome
+
+
+def test_incomplete_replay_of_a_failed_run_does_not_pass() -> None:
+    incomplete = replace(ATTACK, omits=("an image",))
+    assert REPLAYED in judge(after_a_failover(incomplete).end()).headline
+    assert after_a_failover(replace(incomplete, reproduces=SERVED)).problems() == {REPLAYED: "inconclusive"}
+
+
+def test_page_of_a_failure_has_the_fault_and_the_escaped_explanation() -> None:
+    run = ImaginedRun(ATTACK)
+    run.fail_over(2 * ALLOWED_S)
+    run.add(rec.GroupExplained("D1", ("D1 is <offline>",)))
+    history = run.end()
+    context = render(judge(history), history).partition("What went wrong")[2].partition("</pre>")[0]
+    assert "kill HV1" in context
+    assert "D1 is &lt;offline&gt;" in context
+
+
+def test_memory_does_not_grow_with_the_number_of_requests() -> None:
+    def peak_bytes(seconds: float) -> int:
+        run = after_a_failover()
+        run.serve(seconds)
+        history = run.end("no reply")
+        tracemalloc.start()
+        try:
+            judge(history)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert peak_bytes(5000) < peak_bytes(500) + 50_000
+
+
+def test_records_on_the_kept_disk_of_a_removed_vm_are_not_invented() -> None:
+    history = after_a_failover().end()
+    (read,) = (record for record in history if isinstance(record, rec.ValuesRead))
+    history += [rec.ReadBackBegan("D2"), replace(read, client="D2"), rec.ReadBackEnded("D2")]
+    assert "never written" in compare_writes(history)["D2"].damage[0]
+    assert compare_writes([rec.GroupRemoved("D1"), *history])["D2"].damage == ()
+
+
+@pytest.mark.parametrize(("was_read_back", "expected"), [(True, PASSED), (False, INCONCLUSIVE)])
+def test_group_that_a_step_removes_passes_only_if_it_was_read_back(was_read_back: bool, expected: object) -> None:
+    read_back = (rec.ReadBackBegan, rec.ValuesRead, rec.ReadBackEnded)
+    history = [record for record in after_a_failover().end() if was_read_back or not isinstance(record, read_back)]
+    history += [rec.StopPlanned("D1"), rec.GroupRemoved("D1")]
+    (check,) = (check for check in judge(history).checks if check.name == NO_LOSS)
+    assert check.outcome is expected
+
+
+def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_next() -> None:
+    timeline = RunTimeline([rec.ClientStarted("D1", rec.ClientKind.READER, 1.0, at_s=0)])
+    for second in range(1, 50):
+        is_down = 10 < second < 15 or 25 < second < 40
+        outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
+        timeline.feed(rec.RequestEnded("D1", second, outcome, error="no reply" * is_down, at_s=second))
+    for number, (kind, begin_s, end_s) in enumerate([("kill", 10, 20), (GUEST_NODE, 11, 27), ("kill-array", 25.5, 39)]):
+        timeline.feed(rec.FaultBegan(number, kind, kind, at_s=begin_s))
+        timeline.feed(rec.FaultEnded(number, at_s=end_s))
+    assert {row.kind: row.longest_s for row in timeline.downtime_by_kind()} == {"kill": 5, "kill-array": 15}
+
+
+@pytest.mark.parametrize(("faults_s", "lengths_s"), [((10,), [16]), ((10, 18.1), [8, 8])])
+def test_single_reply_does_not_halve_an_outage(faults_s: tuple[float, ...], lengths_s: list[float]) -> None:
+    timeline = RunTimeline([rec.ClientStarted("D1", rec.ClientKind.READER, 1.0, at_s=0)])
+    for second in range(1, 30):
+        is_down = 10 < second < 26 and second != 18
+        outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
+        timeline.feed(rec.RequestEnded("D1", second, outcome, error="no reply" * is_down, at_s=second))
+    for number, at_s in enumerate(faults_s):
+        timeline.feed(rec.FaultBegan(number, "freeze", "freeze A", at_s=at_s))
+    assert [gap.seconds for _, gap in timeline.gaps()] == lengths_s
+
+
+@pytest.mark.parametrize(("later_down_s", "outcome"), [(0, "inconclusive"), (30, "failed")])
+def test_outage_of_the_own_clients_is_inconclusive_but_excuses_no_later_one(later_down_s: float, outcome: str) -> None:
+    run = ImaginedRun(replace(WATCH, max_downtime_s=5))
+    run.serve()
+    run.add(rec.FaultBegan(0, OWN_NETWORK, "disconnect console from clients", rec.FaultImpact.LASTING))
+    run.down(10)
+    run.repair()
+    run.serve(10)
+    run.down(later_down_s)
+    run.serve()
+    assert run.problems() == {ACCOUNTED: outcome, DOWNTIME: outcome}
+
+
+@pytest.mark.parametrize(("host", "outcome"), [("HV2", "passed"), ("HV1", "not checked")])
+def test_move_that_is_first_seen_with_the_return_of_the_host_is_a_failover(host: str, outcome: str) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.inject()
+    run.observe(DEAD)
+    run.down(4)
+    run.condition = replace(run.condition, host=host)
+    run.repair()
+    (check,) = (check for check in judge(run.end()).checks if check.name == FAILS_OVER)
+    assert check.outcome.value == outcome
+
+
+def test_gap_in_which_the_clients_did_not_run_is_not_called_an_outage() -> None:
+    run = after_a_failover(WATCH)
+    since_s = run.now_s
+    run.down(10)
+    run.add(rec.MachineBusy(since_s, stalled=True))
+    run.serve()
+    (problem,) = judge(run.end()).problems
+    assert (problem.outcome.value, problem.text.startswith("D1 may have been down")) == ("inconclusive", True)
