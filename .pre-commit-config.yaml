@@ -12,6 +12,12 @@ repos:
         entry: .venv/bin/ruff format --force-exclude
         language: system
         types_or: [python, pyi]
+      - id: csharpier
+        name: format C#
+        entry: tools/csharpier.sh format
+        language: system
+        pass_filenames: false
+        files: \.cs$
       - id: mypy
         name: types
         entry: .venv/bin/mypy

@@ -94,13 +94,15 @@ endif
 lint: setup-dev ## Check style, types and import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet .
+	tools/csharpier.sh check
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
 
 .PHONY: format
-format: setup-dev ## Format the Python code
+format: setup-dev ## Format the Python and C# code
 	$(BIN)/ruff check --fix-only --quiet .
 	$(BIN)/ruff format .
+	tools/csharpier.sh format
 
 .PHONY: generate
 generate: setup-dev ## Regenerate the generated code and pages; ARGS=--help lists the slow ones, which need a NAME

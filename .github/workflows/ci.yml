@@ -24,6 +24,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2  # for CSharpier
       - run: .ci/run  # make demo and make test in a bare container, then make test and make check
 
   test-system:

@@ -1,4 +1,4 @@
-"""Runs ruff and mypy, so that `make check` covers them."""
+"""Runs ruff, mypy and CSharpier, so that `make check` covers them."""
 
 from __future__ import annotations
 
@@ -22,3 +22,10 @@ def test_the_tree_is_clean(tool: str, arguments: list[str]) -> None:
     command = [sys.executable, "-m", tool, *arguments]
     done = subprocess.run(command, cwd=tree.ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{' '.join(command[2:])}\n{done.stdout}{done.stderr}"
+
+
+@pytest.mark.needs("micromamba")
+def test_csharp_is_formatted() -> None:
+    command = [str(tree.ROOT / "tools/csharpier.sh"), "check"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, f"run `make format`\n{done.stdout}{done.stderr}"
