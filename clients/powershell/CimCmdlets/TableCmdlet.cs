@@ -19,10 +19,19 @@ public abstract class TableCmdlet : HostCmdlet
 
     protected override void Run()
     {
-        var input = MyInvocation.BoundParameters.Values.SelectMany(Items).OfType<PSObject>().FirstOrDefault(Instances.IsInstance);
-        if (input == null) EachHost(host => Write(Table(host)));
+        var input = MyInvocation
+            .BoundParameters.Values.SelectMany(Items)
+            .OfType<PSObject>()
+            .FirstOrDefault(Instances.IsInstance);
+        if (input == null)
+            EachHost(host => Write(Table(host)));
         else if (Instances.Origin(input) is var origin)
-            Write(Table(origin.ServerName).FindAll(each => origin.About("device") is string device && Instances.Origin(each).About("device") == device));
+            Write(
+                Table(origin.ServerName)
+                    .FindAll(each =>
+                        origin.About("device") is string device && Instances.Origin(each).About("device") == device
+                    )
+            );
     }
 
     List<PSObject> Table(string host) => Instances.Table(host, Output.Name);
@@ -30,7 +39,12 @@ public abstract class TableCmdlet : HostCmdlet
     void Write(List<PSObject> instances)
     {
         foreach (var (name, value) in MyInvocation.BoundParameters)
-            if (value is not SwitchParameter && !CommonParameters.Contains(name) && !NoFilters.Contains(name) && !Items(value).OfType<PSObject>().Any(Instances.IsInstance))
+            if (
+                value is not SwitchParameter
+                && !CommonParameters.Contains(name)
+                && !NoFilters.Contains(name)
+                && !Items(value).OfType<PSObject>().Any(Instances.IsInstance)
+            )
                 instances = Filter(instances, name, value);
         foreach (var each in instances)
         {
@@ -43,7 +57,10 @@ public abstract class TableCmdlet : HostCmdlet
     protected virtual List<PSObject> Filter(List<PSObject> instances, string property, object values)
     {
         foreach (object value in Items(values))
-            if (!WildcardPattern.ContainsWildcardCharacters($"{value}") && !instances.Any(each => Like(Property(each, property), value)))
+            if (
+                !WildcardPattern.ContainsWildcardCharacters($"{value}")
+                && !instances.Any(each => Like(Property(each, property), value))
+            )
                 WriteError(Translate(NotFound(property, value), value));
         return instances.FindAll(each => Like(Property(each, property), values));
     }
@@ -51,7 +68,10 @@ public abstract class TableCmdlet : HostCmdlet
     protected virtual LabException NotFound(string property, object value) => NoInstance(Output.Name, property, value);
 
     /// <summary>Returns the error for a value of a property that no instance of a class has.</summary>
-    public static LabException NoInstance(string className, string property, object value) => new(
-        $"No {className} objects found with property '{property}' equal to '{value}'.  Verify the value of the property and retry.",
-        $"CmdletizationQuery_NotFound_{property}", ErrorCategory.ObjectNotFound);
+    public static LabException NoInstance(string className, string property, object value) =>
+        new(
+            $"No {className} objects found with property '{property}' equal to '{value}'.  Verify the value of the property and retry.",
+            $"CmdletizationQuery_NotFound_{property}",
+            ErrorCategory.ObjectNotFound
+        );
 }

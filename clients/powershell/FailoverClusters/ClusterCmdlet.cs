@@ -13,7 +13,8 @@ public abstract class ClusterCmdlet : LabCmdlet
 
     protected object Bound(string parameter) =>
         !MyInvocation.BoundParameters.TryGetValue(parameter, out object value) ? null
-        : value is PSObject wrapped ? wrapped.BaseObject : value;
+        : value is PSObject wrapped ? wrapped.BaseObject
+        : value;
 
     protected object Input => Bound("InputObject");
 
@@ -22,7 +23,8 @@ public abstract class ClusterCmdlet : LabCmdlet
     protected override string MachineProbe => "windows/cluster";
 
     protected override string View =>
-        Bound("CimSession") is PSObject[] sessions ? ViewFrom(Computer.Names(sessions).Find(name => !UnknownMachines.Contains(name)))
+        Bound("CimSession") is PSObject[] sessions
+            ? ViewFrom(Computer.Names(sessions).Find(name => !UnknownMachines.Contains(name)))
         : Input is LabObject source ? LabObject.ViewOf(source)
         : Input is PSObject[] and [{ BaseObject: LabObject first }, ..] ? LabObject.ViewOf(first)
         : Input is LabObject[] sources ? LabObject.ViewOf(sources[0])
@@ -33,7 +35,8 @@ public abstract class ClusterCmdlet : LabCmdlet
 
     protected override ErrorRecord Translate(LabException error, object target)
     {
-        string id = error.Id, message = error.Message;
+        string id = error.Id,
+            message = error.Message;
         var category = error.Category;
         int code = 0;
         if (error.Status != 0 && error.Problem.TryGetProperty("windows", out var windows) && windows.ToString() != "")
@@ -41,29 +44,40 @@ public abstract class ClusterCmdlet : LabCmdlet
             id = windows.GetProperty("id").GetString();
             category = Enum.Parse<ErrorCategory>(windows.GetProperty("category").GetString());
             code = windows.GetProperty("code").GetInt32();
-            if (id != "NotEmulated") message = $"{windows.GetProperty("message")}\n    hvcluster: {message}";
+            if (id != "NotEmulated")
+                message = $"{windows.GetProperty("message")}\n    hvcluster: {message}";
         }
-        if (activity != null && category != ErrorCategory.ConnectionError) message = $"An error occurred {activity}.\n    {message}";
+        if (activity != null && category != ErrorCategory.ConnectionError)
+            message = $"An error occurred {activity}.\n    {message}";
         return new ErrorRecord(
-            new ClusterCmdletException(message, code), string.IsNullOrEmpty(id) ? MyInvocation.MyCommand.Name : id, category, target);
+            new ClusterCmdletException(message, code),
+            string.IsNullOrEmpty(id) ? MyInvocation.MyCommand.Name : id,
+            category,
+            target
+        );
     }
 
     protected static LabException Invalid(string message) => new(message, "PSArgument", ErrorCategory.InvalidArgument);
 
-    protected LabException WrongInput() => Invalid($"{MyInvocation.MyCommand.Name} does not accept an input object of type {Input.GetType()}.");
+    protected LabException WrongInput() =>
+        Invalid($"{MyInvocation.MyCommand.Name} does not accept an input object of type {Input.GetType()}.");
 
     static LabException NotFound<T>(string name)
     {
         if (typeof(T).Name.StartsWith("MSCluster_"))
-            return new($"No {typeof(T).Name} objects found with property 'Name' equal to '{name}'.  Verify the value of the property and retry.",
-                "CmdletizationQuery_NotFound_Name", ErrorCategory.ObjectNotFound);
+            return new(
+                $"No {typeof(T).Name} objects found with property 'Name' equal to '{name}'.  Verify the value of the property and retry.",
+                "CmdletizationQuery_NotFound_Name",
+                ErrorCategory.ObjectNotFound
+            );
         string text = typeof(T).Name switch
         {
             nameof(ClusterNode) => $"node '{name}'.\n    The cluster node was not found",
             nameof(ClusterGroup) => $"the clustered role '{name}'.\n    The cluster group could not be found",
             nameof(ClusterResourceType) => $"resource type '{name}'.\n    The specified resource type was not found",
             nameof(ClusterNetwork) => $"network '{name}'.\n    The cluster network was not found",
-            nameof(ClusterNetworkInterface) => $"network interface '{name}'.\n    The cluster network interface was not found",
+            nameof(ClusterNetworkInterface) =>
+                $"network interface '{name}'.\n    The cluster network interface was not found",
             nameof(ClusterParameter) or nameof(ClusterAccessRule) => $"'{name}'.\n    Element not found",
             _ => $"resource '{name}'.\n    The cluster resource could not be found",
         };
@@ -73,52 +87,63 @@ public abstract class ClusterCmdlet : LabCmdlet
     protected List<T> Match<T>(List<T> objects, IEnumerable<string> names) => Match(objects, names, NotFound<T>);
 
     /// <summary>Returns the objects with these names or ids, or all for null.</summary>
-    protected List<T> Find<T>(IEnumerable<string> names) where T : LabObject, new()
+    protected List<T> Find<T>(IEnumerable<string> names)
+        where T : LabObject, new()
     {
         var all = All<T>();
         string NameOf(string given) =>
-            (Guid.TryParse(given, out var id) ? all.Find(each => LabObject.Field(each, "Id") == id.ToString())?.ToString() : null)
-            ?? (typeof(T) == typeof(ClusterNode) ? Computer.Resolve(given) : given);
+            (
+                Guid.TryParse(given, out var id)
+                    ? all.Find(each => LabObject.Field(each, "Id") == id.ToString())?.ToString()
+                    : null
+            ) ?? (typeof(T) == typeof(ClusterNode) ? Computer.Resolve(given) : given);
         return Match(all, names?.Select(NameOf));
     }
 
     /// <summary>Returns the one object with this name. Throws if there is none.</summary>
-    protected T One<T>(string name) where T : LabObject, new() => All<T>().Find(each => each.Equals(name)) ?? throw NotFound<T>(name);
+    protected T One<T>(string name)
+        where T : LabObject, new() => All<T>().Find(each => each.Equals(name)) ?? throw NotFound<T>(name);
 
     /// <summary>Fetches a collection whose objects are plain values.</summary>
-    protected List<T> Values<T>(string collection) where T : LabObject, new() =>
-        LabObject.From<T>(Lab.List($"windows/{collection}{View}", Cancel), View);
+    protected List<T> Values<T>(string collection)
+        where T : LabObject, new() => LabObject.From<T>(Lab.List($"windows/{collection}{View}", Cancel), View);
 
-    protected T OfVm<T>(Guid id) where T : LabObject, new() =>
+    protected T OfVm<T>(Guid id)
+        where T : LabObject, new() =>
         All<T>().Find(each => LabObject.Field(each, "vm_id") == id.ToString())
         ?? throw Invalid($"The virtual machine with the id '{id}' is not a role of this cluster.");
 
     /// <summary>Throws unless the pipeline input, if there is any, is a cluster.</summary>
     protected void RequireClusterInput()
     {
-        if (Input is not (null or Cluster)) throw WrongInput();
+        if (Input is not (null or Cluster))
+            throw WrongInput();
     }
 
     /// <summary>Returns the object that an action applies to: the pipeline input, or the one that -Name specifies.</summary>
-    protected T Target<T>(string name) where T : LabObject, new()
+    protected T Target<T>(string name)
+        where T : LabObject, new()
     {
-        if (Input is T piped) return One<T>(piped.ToString());
+        if (Input is T piped)
+            return One<T>(piped.ToString());
         RequireClusterInput();
         return One<T>(name ?? throw Invalid("Specify -Name or -InputObject."));
     }
 
     /// <summary>Returns the shared volume that a resource cmdlet applies to, or null if it applies to another resource.</summary>
-    protected ClusterSharedVolume TargetVolume(string name) => Input switch
-    {
-        ClusterSharedVolume => Target<ClusterSharedVolume>(name),
-        null or Cluster when name != null => All<ClusterSharedVolume>().Find(volume => volume.Equals(name)),
-        _ => null,
-    };
+    protected ClusterSharedVolume TargetVolume(string name) =>
+        Input switch
+        {
+            ClusterSharedVolume => Target<ClusterSharedVolume>(name),
+            null or Cluster when name != null => All<ClusterSharedVolume>().Find(volume => volume.Equals(name)),
+            _ => null,
+        };
 
     /// <summary>Returns the names of the nodes that an action applies to, without asking the cluster.</summary>
     protected IEnumerable<string> NodeNames(string[] names)
     {
-        if (Input is ClusterNode node) return new[] { node.Name };
+        if (Input is ClusterNode node)
+            return new[] { node.Name };
         RequireClusterInput();
         return (names ?? new[] { "." }).Select(Computer.Resolve);
     }
@@ -129,18 +154,23 @@ public abstract class ClusterCmdlet : LabCmdlet
     /// <summary>Throws the error of Get-Cluster on bare hosts, for a cmdlet that needs a cluster but no quorum.</summary>
     protected void RequireCluster()
     {
-        if (!ClusterExists) All<Cluster>(ViewFrom(null));
+        if (!ClusterExists)
+            All<Cluster>(ViewFrom(null));
     }
 
     /// <summary>Returns the name of the host with this name or address. Throws if it does not respond.</summary>
-    protected string HostName(string name) => Get($"computers/{Uri.EscapeDataString(Computer.Resolve(name))}").GetProperty("name").GetString();
+    protected string HostName(string name) =>
+        Get($"computers/{Uri.EscapeDataString(Computer.Resolve(name))}").GetProperty("name").GetString();
 
     /// <summary>Returns `HostName`. Throws if the host lacks the Failover Clustering feature.</summary>
     protected string HostWithClustering(string name)
     {
         string host = HostName(name);
-        if (Get($"windows/features/Failover-Clustering{ViewFrom(host)}").GetProperty("Installed").GetBoolean()) return host;
-        throw new LabException($"The server '{host}' does not have the Failover Clustering feature. Run Install-WindowsFeature Failover-Clustering on it.");
+        if (Get($"windows/features/Failover-Clustering{ViewFrom(host)}").GetProperty("Installed").GetBoolean())
+            return host;
+        throw new LabException(
+            $"The server '{host}' does not have the Failover Clustering feature. Run Install-WindowsFeature Failover-Clustering on it."
+        );
     }
 
     /// <summary>Returns the number of a disk from Get-Disk, or null for any other object.</summary>
@@ -151,40 +181,56 @@ public abstract class ClusterCmdlet : LabCmdlet
     protected ClusterResource AddDisk(ClusterDiskInfo disk)
     {
         Post("add-disk", "disk", disk.Name);
-        var resource = All<ClusterResource>().Find(added => Is(added, "lun", disk.Number)) ?? throw NotFound<ClusterResource>(disk.Name);
+        var resource =
+            All<ClusterResource>().Find(added => Is(added, "lun", disk.Number))
+            ?? throw NotFound<ClusterResource>(disk.Name);
         ReportIfUnformatted(resource);
         return resource;
     }
 
     protected static void ReportIfUnformatted(ClusterResource added)
     {
-        if (Is(added, "is_formatted", false)) Gaps.Report("unformatted-disk", added.Name);
+        if (Is(added, "is_formatted", false))
+            Gaps.Report("unformatted-disk", added.Name);
     }
 
     protected void ReportIfOutsideNetwork(string address)
     {
         string network = All<ClusterNetwork>()[0].Address;
-        if (!address.StartsWith(network[..(network.LastIndexOf('.') + 1)], StringComparison.Ordinal)) Gaps.Report("address-outside-network", address);
+        if (!address.StartsWith(network[..(network.LastIndexOf('.') + 1)], StringComparison.Ordinal))
+            Gaps.Report("address-outside-network", address);
     }
 
     /// <summary>Runs an action. Its error begins "An error occurred", followed by `doing` and the target's name.</summary>
     protected void Act(object target, string doing, Action work)
     {
         activity = $"{doing} '{target}'";
-        try { Try(target, work); }
-        finally { activity = null; }
+        try
+        {
+            Try(target, work);
+        }
+        finally
+        {
+            activity = null;
+        }
     }
 
     /// <summary>Runs an action of the API on `target`, and outputs `target`.</summary>
-    protected void Act(LabObject target, string doing, string path, params object[] body) => Act(target, doing, () =>
-    {
-        Post(path, body);
-        WriteObject(target);
-    });
+    protected void Act(LabObject target, string doing, string path, params object[] body) =>
+        Act(
+            target,
+            doing,
+            () =>
+            {
+                Post(path, body);
+                WriteObject(target);
+            }
+        );
 
     protected void WriteAll<T>(IEnumerable<T> objects)
     {
-        foreach (var each in objects) WriteObject(each);
+        foreach (var each in objects)
+            WriteObject(each);
     }
 
     /// <summary>Outputs objects with the type name that the CIM instances of Windows have.</summary>
@@ -193,7 +239,10 @@ public abstract class ClusterCmdlet : LabCmdlet
         foreach (var each in objects)
         {
             var instance = new PSObject(each);
-            instance.TypeNames.Insert(0, $"Microsoft.Management.Infrastructure.CimInstance#root/MSCLUSTER/{typeof(T).Name}");
+            instance.TypeNames.Insert(
+                0,
+                $"Microsoft.Management.Infrastructure.CimInstance#root/MSCLUSTER/{typeof(T).Name}"
+            );
             WriteObject(instance);
         }
     }
@@ -201,10 +250,19 @@ public abstract class ClusterCmdlet : LabCmdlet
     protected static bool Is(LabObject row, string field, object name) =>
         string.Equals(LabObject.Field(row, field), name.ToString(), StringComparison.OrdinalIgnoreCase);
 
-    protected static bool IsAny(LabObject row, string field, string[] patterns) => patterns == null
-        || patterns.Any(each => WildcardPattern.Get(each, WildcardOptions.IgnoreCase).IsMatch(LabObject.Field(row, field)));
+    protected static bool IsAny(LabObject row, string field, string[] patterns) =>
+        patterns == null
+        || patterns.Any(each =>
+            WildcardPattern.Get(each, WildcardOptions.IgnoreCase).IsMatch(LabObject.Field(row, field))
+        );
 
     /// <summary>Returns an enum member as the API spells it: ShutdownForce is shutdown-force.</summary>
-    protected static string Spelled(Enum value) => value == null ? null
-        : string.Concat(value.ToString().Select(letter => char.IsUpper(letter) ? $"-{char.ToLowerInvariant(letter)}" : $"{letter}"))[1..];
+    protected static string Spelled(Enum value) =>
+        value == null
+            ? null
+            : string.Concat(
+                value
+                    .ToString()
+                    .Select(letter => char.IsUpper(letter) ? $"-{char.ToLowerInvariant(letter)}" : $"{letter}")
+            )[1..];
 }

@@ -14,16 +14,32 @@ partial class NewClusterCommand
     {
         var distinguished = Regex.Match(Name, @"^\s*CN\s*=\s*([^,]+?)\s*,", RegexOptions.IgnoreCase);
         string name = distinguished.Success ? distinguished.Groups[1].Value : Name;
-        if (StaticAddress?.Length > 1) throw LabException.NotEmulated("More than one static address", "only one network allows clients");
-        if (distinguished.Success) Gaps.Report("organizational-unit", Name);
-        Act(name, "while creating the cluster", () =>
-        {
-            var nodes = NodeNames(Node).Select(HostWithClustering).Distinct().ToArray();
-            Post("new-cluster", "name", name, "nodes", nodes, "static_address", StaticAddress?[0].Split('/')[0], "no_storage", NoStorage.IsPresent);
-            var cluster = All<Cluster>()[0];
-            ReportDifferences(cluster);
-            WriteObject(cluster.WithPropertiesOfVersion());
-        });
+        if (StaticAddress?.Length > 1)
+            throw LabException.NotEmulated("More than one static address", "only one network allows clients");
+        if (distinguished.Success)
+            Gaps.Report("organizational-unit", Name);
+        Act(
+            name,
+            "while creating the cluster",
+            () =>
+            {
+                var nodes = NodeNames(Node).Select(HostWithClustering).Distinct().ToArray();
+                Post(
+                    "new-cluster",
+                    "name",
+                    name,
+                    "nodes",
+                    nodes,
+                    "static_address",
+                    StaticAddress?[0].Split('/')[0],
+                    "no_storage",
+                    NoStorage.IsPresent
+                );
+                var cluster = All<Cluster>()[0];
+                ReportDifferences(cluster);
+                WriteObject(cluster.WithPropertiesOfVersion());
+            }
+        );
     }
 
     void ReportDifferences(Cluster cluster)
@@ -31,8 +47,10 @@ partial class NewClusterCommand
         All<ClusterResource>().ForEach(ReportIfUnformatted);
         if (AdministrativeAccessPoint != null && AdministrativeAccessPoint != cluster.AdministrativeAccessPoint)
             Gaps.Report("access-point", $"-AdministrativeAccessPoint {AdministrativeAccessPoint}");
-        if (ManagementPointNetworkType == AdminAccessPointResType.Distributed) Gaps.Report("access-point", "-ManagementPointNetworkType Distributed");
-        if (StaticAddress != null) ReportIfOutsideNetwork(StaticAddress[0]);
+        if (ManagementPointNetworkType == AdminAccessPointResType.Distributed)
+            Gaps.Report("access-point", "-ManagementPointNetworkType Distributed");
+        if (StaticAddress != null)
+            ReportIfOutsideNetwork(StaticAddress[0]);
     }
 }
 
@@ -42,13 +60,21 @@ partial class RemoveClusterCommand
     {
         RequireClusterInput();
         string name = All<Cluster>()[0].Name;
-        if (!ShouldProcess(name, "Remove the cluster") || !(Force || ShouldContinue($"Are you sure you want to completely remove the cluster {name}?", ""))) return;
-        Act(name, "while removing the cluster", () =>
-        {
-            var kept = All<ClusterSharedVolume>().FindAll(volume => Is(volume, "holds_disks", true));
-            Post("remove-cluster", "force", Force.IsPresent);
-            kept.ForEach(volume => Gaps.Report("volume-outlives-cluster", volume.Name));
-        });
+        if (
+            !ShouldProcess(name, "Remove the cluster")
+            || !(Force || ShouldContinue($"Are you sure you want to completely remove the cluster {name}?", ""))
+        )
+            return;
+        Act(
+            name,
+            "while removing the cluster",
+            () =>
+            {
+                var kept = All<ClusterSharedVolume>().FindAll(volume => Is(volume, "holds_disks", true));
+                Post("remove-cluster", "force", Force.IsPresent);
+                kept.ForEach(volume => Gaps.Report("volume-outlives-cluster", volume.Name));
+            }
+        );
     }
 }
 
@@ -58,13 +84,19 @@ partial class AddClusterNodeCommand
     {
         All<Cluster>();
         foreach (string name in NodeNames(Name))
-            Act(name, "adding node", () =>
-            {
-                string host = HostWithClustering(name);
-                if (All<ClusterNode>().Exists(node => Is(node, "Name", host))) throw new LabException($"The computer '{host}' is already joined to a cluster.");
-                Post("add-node", "name", host);
-                if (!NoStorage) Values<ClusterDiskInfo>("available-disks").ForEach(disk => AddDisk(disk));
-                WriteObject(One<ClusterNode>(host));
-            });
+            Act(
+                name,
+                "adding node",
+                () =>
+                {
+                    string host = HostWithClustering(name);
+                    if (All<ClusterNode>().Exists(node => Is(node, "Name", host)))
+                        throw new LabException($"The computer '{host}' is already joined to a cluster.");
+                    Post("add-node", "name", host);
+                    if (!NoStorage)
+                        Values<ClusterDiskInfo>("available-disks").ForEach(disk => AddDisk(disk));
+                    WriteObject(One<ClusterNode>(host));
+                }
+            );
     }
 }

@@ -14,22 +14,38 @@ partial class SuspendClusterNodeCommand
             throw LabException.NotEmulated("-RetryDrainOnFailure without -Wait or -ForceDrain");
         foreach (var node in Find<ClusterNode>(NodeNames(Name)))
             if (ShouldProcess(node.Name, "Pause the cluster node"))
-                Act(node, "pausing node", () =>
-                {
-                    WaitUntil(() => Pause(node));
-                    WriteObject(node);
-                });
+                Act(
+                    node,
+                    "pausing node",
+                    () =>
+                    {
+                        WaitUntil(() => Pause(node));
+                        WriteObject(node);
+                    }
+                );
     }
 
     bool Pause(ClusterNode node)
     {
         try
         {
-            Post("pause", "name", node.Name, "drain", Drain || ForceDrain, "force", ForceDrain.IsPresent,
-                "to", TargetNode == null ? null : Computer.Resolve(TargetNode), "wait_s", Wait ? null : 0);
+            Post(
+                "pause",
+                "name",
+                node.Name,
+                "drain",
+                Drain || ForceDrain,
+                "force",
+                ForceDrain.IsPresent,
+                "to",
+                TargetNode == null ? null : Computer.Resolve(TargetNode),
+                "wait_s",
+                Wait ? null : 0
+            );
             return true;
         }
-        catch (LabException error) when (RetryDrainOnFailure && error.Status == Refused && node.DrainStatus == ClusterNodeDrainStatus.Failed)
+        catch (LabException error)
+            when (RetryDrainOnFailure && error.Status == Refused && node.DrainStatus == ClusterNodeDrainStatus.Failed)
         {
             Cancel.WaitHandle.WaitOne(1000);
             return false;
@@ -43,8 +59,10 @@ partial class ResumeClusterNodeCommand
     {
         string failback = Failback == ResumeClusterNodeFailbackType.NoFailback ? "none" : Spelled(Failback);
         foreach (var node in Find<ClusterNode>(NodeNames(Name)))
-            if (node.State == ClusterNodeState.Up) Act(node, "resuming node", () => throw new LabException("The cluster node is not paused"));
-            else Act(node, "resuming node", "resume", "name", node.Name, "failback", failback, "wait_s", 0);
+            if (node.State == ClusterNodeState.Up)
+                Act(node, "resuming node", () => throw new LabException("The cluster node is not paused"));
+            else
+                Act(node, "resuming node", "resume", "name", node.Name, "failback", failback, "wait_s", 0);
     }
 }
 
@@ -55,12 +73,27 @@ partial class StartClusterNodeCommand
     protected override void Run()
     {
         RequireCluster();
-        var modes = new[] { (ForceQuorum, "force-quorum"), (PreventQuorum, "prevent-quorum"), (IgnorePersistentState, "ignore-persistent-state") }
-            .Where(mode => mode.Item1).Select(mode => mode.Item2).ToArray();
-        if (modes.Length > 1) throw LabException.NotEmulated("A combination of -ForceQuorum, -PreventQuorum and -IgnorePersistentState");
+        var modes = new[]
+        {
+            (ForceQuorum, "force-quorum"),
+            (PreventQuorum, "prevent-quorum"),
+            (IgnorePersistentState, "ignore-persistent-state"),
+        }
+            .Where(mode => mode.Item1)
+            .Select(mode => mode.Item2)
+            .ToArray();
+        if (modes.Length > 1)
+            throw LabException.NotEmulated("A combination of -ForceQuorum, -PreventQuorum and -IgnorePersistentState");
         foreach (string name in NodeNames(Name))
-            Act(LabObject.Named<ClusterNode>(name, ""), "starting node", ClearQuarantine ? "clear-quarantine" : "start",
-                "name", name, "mode", modes.FirstOrDefault());
+            Act(
+                LabObject.Named<ClusterNode>(name, ""),
+                "starting node",
+                ClearQuarantine ? "clear-quarantine" : "start",
+                "name",
+                name,
+                "mode",
+                modes.FirstOrDefault()
+            );
     }
 }
 
@@ -89,14 +122,21 @@ partial class StartClusterCommand
         Post("start-cluster");
         // Other nodes may reach quorum before the one that the script asks next has joined them.
         foreach (string node in new[] { Lab.Node, Computer.Resolve(Name) }.Distinct())
-            if (!WaitUntil(() => HasJoined(node), JoinSeconds)) WriteWarning($"{node} has not joined the cluster after {JoinSeconds} seconds. See Get-ClusterLog.");
+            if (!WaitUntil(() => HasJoined(node), JoinSeconds))
+                WriteWarning($"{node} has not joined the cluster after {JoinSeconds} seconds. See Get-ClusterLog.");
         WriteAll(All<Cluster>(Name == null ? "" : ViewFrom(Name)));
     }
 
     bool HasJoined(string node)
     {
-        try { return All<Cluster>(ViewFrom(node)).Count > 0; }
-        catch (LabException) { return false; }
+        try
+        {
+            return All<Cluster>(ViewFrom(node)).Count > 0;
+        }
+        catch (LabException)
+        {
+            return false;
+        }
     }
 }
 
@@ -105,7 +145,10 @@ partial class StopClusterCommand
     protected override void Run()
     {
         var cluster = All<Cluster>()[0];
-        if (ShouldProcess(cluster.Name, "Stop the cluster") && (Force || ShouldContinue($"Are you sure you want to stop {cluster}?", "")))
+        if (
+            ShouldProcess(cluster.Name, "Stop the cluster")
+            && (Force || ShouldContinue($"Are you sure you want to stop {cluster}?", ""))
+        )
             Act(cluster, "stopping the cluster", () => Post("stop-cluster"));
     }
 }
@@ -115,7 +158,10 @@ partial class RemoveClusterNodeCommand
     protected override void Run()
     {
         foreach (var node in Find<ClusterNode>(NodeNames(Name)))
-            if (ShouldProcess(node.Name, "Evict the cluster node") && (Force || ShouldContinue($"Are you sure you want to evict node {node}?", "")))
+            if (
+                ShouldProcess(node.Name, "Evict the cluster node")
+                && (Force || ShouldContinue($"Are you sure you want to evict node {node}?", ""))
+            )
                 Act(node, "evicting node", () => Post("remove-node", "name", node.Name, "force", true));
     }
 }
@@ -127,12 +173,21 @@ partial class ClearClusterNodeCommand
     protected override void Run()
     {
         foreach (string name in NodeNames(Name))
-            if (ShouldProcess(name, "Clear the cluster node") && (Force || ShouldContinue($"Are you sure you want to clear node {name}?", "")))
-                Act(name, "clearing node", () =>
-                {
-                    if (ClusterExists) Post("clear-node", "name", name, "force", Force.IsPresent);
-                    else HostName(name); // a bare host has nothing to clear, but it must respond
-                });
+            if (
+                ShouldProcess(name, "Clear the cluster node")
+                && (Force || ShouldContinue($"Are you sure you want to clear node {name}?", ""))
+            )
+                Act(
+                    name,
+                    "clearing node",
+                    () =>
+                    {
+                        if (ClusterExists)
+                            Post("clear-node", "name", name, "force", Force.IsPresent);
+                        else
+                            HostName(name); // a bare host has nothing to clear, but it must respond
+                    }
+                );
     }
 }
 
@@ -142,7 +197,14 @@ partial class ClearClusterDiskReservationCommand
     {
         var disks = Disk.Select(number => number.ToString()).ToArray();
         foreach (string name in NodeNames(Node))
-            if (ShouldProcess(name, "Clear the disk reservation") && (Force || ShouldContinue("Are you sure you want to clear the reservation?", "")))
-                Act(name, "clearing a reservation on node", () => Post("clear-disk-reservation", "disks", disks, "node", name));
+            if (
+                ShouldProcess(name, "Clear the disk reservation")
+                && (Force || ShouldContinue("Are you sure you want to clear the reservation?", ""))
+            )
+                Act(
+                    name,
+                    "clearing a reservation on node",
+                    () => Post("clear-disk-reservation", "disks", disks, "node", name)
+                );
     }
 }

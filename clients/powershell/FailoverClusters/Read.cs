@@ -12,39 +12,58 @@ partial class GetClusterCommand
 {
     protected override void Run()
     {
-        if (Domain != null && !ClusterExists) return;
+        if (Domain != null && !ClusterExists)
+            return;
         bool pattern = Name != null && System.Management.Automation.WildcardPattern.ContainsWildcardCharacters(Name);
         var found = All<Cluster>(Domain != null ? "" : ViewFrom(pattern ? null : Name))[0];
-        if (Domain != null && !Is(found, "Domain", Domain) && !found.Domain.StartsWith(Domain + ".", StringComparison.OrdinalIgnoreCase))
+        if (
+            Domain != null
+            && !Is(found, "Domain", Domain)
+            && !found.Domain.StartsWith(Domain + ".", StringComparison.OrdinalIgnoreCase)
+        )
             throw new LabException($"The domain '{Domain}' either does not exist or could not be contacted.");
-        if (Name == null || (!pattern && Domain == null) || IsAny(found, "Name", new[] { Name })) WriteObject(found.WithPropertiesOfVersion());
+        if (Name == null || (!pattern && Domain == null) || IsAny(found, "Name", new[] { Name }))
+            WriteObject(found.WithPropertiesOfVersion());
     }
 }
 
 partial class GetNodeCommand
 {
-    protected override void Run() => WriteAll(Find<ClusterNode>(Name).FindAll(node => Input switch
-    {
-        null or PowerShell.Cluster or ClusterNetwork => true,
-        ClusterNode same => node.Equals(same),
-        ClusterNetworkInterface adapter => node.Equals(adapter.Node),
-        ClusterObject owned => owned.OwnerNodes().Contains(node),
-        _ => throw WrongInput(),
-    }));
+    protected override void Run() =>
+        WriteAll(
+            Find<ClusterNode>(Name)
+                .FindAll(node =>
+                    Input switch
+                    {
+                        null or PowerShell.Cluster or ClusterNetwork => true,
+                        ClusterNode same => node.Equals(same),
+                        ClusterNetworkInterface adapter => node.Equals(adapter.Node),
+                        ClusterObject owned => owned.OwnerNodes().Contains(node),
+                        _ => throw WrongInput(),
+                    }
+                )
+        );
 }
 
 partial class GetClusterGroupCommand
 {
     protected override void Run()
     {
-        if (Has("VMId")) WriteObject(OfVm<ClusterGroup>(VMId));
-        else WriteAll(Find<ClusterGroup>(Name).FindAll(group => Input switch
-        {
-            null or PowerShell.Cluster => true,
-            ClusterNode node => Is(group, "OwnerNode", node),
-            ClusterResource resource => Is(resource, "OwnerGroup", group),
-            _ => throw WrongInput(),
-        }));
+        if (Has("VMId"))
+            WriteObject(OfVm<ClusterGroup>(VMId));
+        else
+            WriteAll(
+                Find<ClusterGroup>(Name)
+                    .FindAll(group =>
+                        Input switch
+                        {
+                            null or PowerShell.Cluster => true,
+                            ClusterNode node => Is(group, "OwnerNode", node),
+                            ClusterResource resource => Is(resource, "OwnerGroup", group),
+                            _ => throw WrongInput(),
+                        }
+                    )
+            );
     }
 }
 
@@ -55,23 +74,32 @@ partial class GetResourceCommand
 
     protected override void Run()
     {
-        if (Has("VMId")) WriteObject(OfVm<ClusterResource>(VMId));
-        else if (Input is ClusterGroup group && Name == null) WriteAll(OfGroup(group.Name));
-        else WriteAll(Find<ClusterResource>(Name).FindAll(resource => Input switch
-        {
-            null or PowerShell.Cluster => true,
-            ClusterNode node => Is(resource, "OwnerNode", node),
-            ClusterGroup owner => Is(resource, "OwnerGroup", owner),
-            _ when DiskNumber(InputObject) is string number => Is(resource, "lun", number),
-            _ => throw WrongInput(),
-        }));
+        if (Has("VMId"))
+            WriteObject(OfVm<ClusterResource>(VMId));
+        else if (Input is ClusterGroup group && Name == null)
+            WriteAll(OfGroup(group.Name));
+        else
+            WriteAll(
+                Find<ClusterResource>(Name)
+                    .FindAll(resource =>
+                        Input switch
+                        {
+                            null or PowerShell.Cluster => true,
+                            ClusterNode node => Is(resource, "OwnerNode", node),
+                            ClusterGroup owner => Is(resource, "OwnerGroup", owner),
+                            _ when DiskNumber(InputObject) is string number => Is(resource, "lun", number),
+                            _ => throw WrongInput(),
+                        }
+                    )
+            );
     }
 
     // Thousands of groups may come down the pipeline, so their resources are not searched for one by one.
     IEnumerable<ClusterResource> OfGroup(string group)
     {
         var all = All<ClusterResource>();
-        if (all != indexed) (indexed, byGroup) = (all, all.ToLookup(each => LabObject.Field(each, "OwnerGroup")));
+        if (all != indexed)
+            (indexed, byGroup) = (all, all.ToLookup(each => LabObject.Field(each, "OwnerGroup")));
         return byGroup[group];
     }
 }
@@ -89,12 +117,14 @@ partial class GetClusterResourceDependencyCommand
 {
     protected override void Run()
     {
-        var resources = Input is ClusterResource piped ? new() { piped }
+        var resources = Input is ClusterResource piped
+            ? new() { piped }
             : Find<ClusterResource>(Resource ?? throw Invalid("Specify -Resource or -InputObject."));
         foreach (var resource in resources)
         {
             string expression = LabObject.Field(resource, "dependency");
-            if (Guid) expression = Regex.Replace(expression, @"(?<=\[)[^\]]+", name => One<ClusterResource>(name.Value).Id);
+            if (Guid)
+                expression = Regex.Replace(expression, @"(?<=\[)[^\]]+", name => One<ClusterResource>(name.Value).Id);
             WriteObject(new ClusterResourceDependency { Resource = resource, DependencyExpression = expression });
         }
     }
@@ -102,12 +132,18 @@ partial class GetClusterResourceDependencyCommand
 
 partial class GetClusterSharedVolumeCommand
 {
-    protected override void Run() => WriteAll(Find<ClusterSharedVolume>(Name).FindAll(volume => Input switch
-    {
-        null or PowerShell.Cluster => true,
-        ClusterNode node => Is(volume, "OwnerNode", node),
-        _ => throw WrongInput(),
-    }));
+    protected override void Run() =>
+        WriteAll(
+            Find<ClusterSharedVolume>(Name)
+                .FindAll(volume =>
+                    Input switch
+                    {
+                        null or PowerShell.Cluster => true,
+                        ClusterNode node => Is(volume, "OwnerNode", node),
+                        _ => throw WrongInput(),
+                    }
+                )
+        );
 }
 
 partial class GetClusterSharedVolumeStateCommand
@@ -115,13 +151,18 @@ partial class GetClusterSharedVolumeStateCommand
     protected override void Run()
     {
         var nodes = Node == null ? null : Find<ClusterNode>(Node);
-        WriteAll(Match(Values<ClusterSharedVolumeStateInfo>("shared-volume-states"), Name).FindAll(state => Input switch
-        {
-            null or PowerShell.Cluster => true,
-            ClusterSharedVolume volume => Is(state, "Name", volume),
-            ClusterNode node => Is(state, "Node", node),
-            _ => throw WrongInput(),
-        } && (nodes == null || nodes.Exists(node => node.Equals(state.Node)))));
+        WriteAll(
+            Match(Values<ClusterSharedVolumeStateInfo>("shared-volume-states"), Name)
+                .FindAll(state =>
+                    Input switch
+                    {
+                        null or PowerShell.Cluster => true,
+                        ClusterSharedVolume volume => Is(state, "Name", volume),
+                        ClusterNode node => Is(state, "Node", node),
+                        _ => throw WrongInput(),
+                    } && (nodes == null || nodes.Exists(node => node.Equals(state.Node)))
+                )
+        );
     }
 }
 
@@ -140,13 +181,20 @@ partial class GetClusterNetworkInterfaceCommand
     {
         var nodes = Node == null ? null : Find<ClusterNode>(Node);
         var networks = Network == null ? null : Find<ClusterNetwork>(Network);
-        WriteAll(Find<ClusterNetworkInterface>(Name).FindAll(adapter => Input switch
-        {
-            null or PowerShell.Cluster => true,
-            ClusterNode node => Is(adapter, "Node", node),
-            ClusterNetwork network => Is(adapter, "Network", network),
-            _ => throw WrongInput(),
-        } && nodes?.Exists(node => Is(adapter, "Node", node)) != false && networks?.Contains(adapter.Network) != false));
+        WriteAll(
+            Find<ClusterNetworkInterface>(Name)
+                .FindAll(adapter =>
+                    Input switch
+                    {
+                        null or PowerShell.Cluster => true,
+                        ClusterNode node => Is(adapter, "Node", node),
+                        ClusterNetwork network => Is(adapter, "Network", network),
+                        _ => throw WrongInput(),
+                    }
+                    && nodes?.Exists(node => Is(adapter, "Node", node)) != false
+                    && networks?.Contains(adapter.Network) != false
+                )
+        );
     }
 }
 
@@ -163,10 +211,12 @@ partial class GetClusterOwnerNodeCommand
 {
     protected override void Run()
     {
-        var owned = Group != null ? One<ClusterGroup>(Group)
+        var owned =
+            Group != null ? One<ClusterGroup>(Group)
             : Resource != null ? One<ClusterResource>(Resource)
             : ResourceType != null ? One<ClusterResourceType>(ResourceType)
-            : Input is ClusterGroup or ClusterResource or ClusterResourceType or ClusterSharedVolume ? (ClusterObject)Input
+            : Input is ClusterGroup or ClusterResource or ClusterResourceType or ClusterSharedVolume
+                ? (ClusterObject)Input
             : throw Invalid("Specify -Group, -Resource or -ResourceType, or pass one as the input object.");
         WriteObject(new ClusterOwnerNodeList { ClusterObject = owned, OwnerNodes = owned.OwnerNodes().AsReadOnly() });
     }
@@ -176,10 +226,16 @@ partial class GetClusterParameterCommand
 {
     protected override void Run()
     {
-        var parameters = (Input == null ? All<Cluster>()[0] : Input as ClusterObject ?? throw WrongInput()).Parameters();
+        var parameters = (
+            Input == null ? All<Cluster>()[0] : Input as ClusterObject ?? throw WrongInput()
+        ).Parameters();
         // Private properties differ between versions, so no list can tell a missing one from a typo.
         foreach (string name in Name ?? [])
-            if (!parameters.Exists(parameter => WildcardPattern.Get(name, WildcardOptions.IgnoreCase).IsMatch(parameter.Name)))
+            if (
+                !parameters.Exists(parameter =>
+                    WildcardPattern.Get(name, WildcardOptions.IgnoreCase).IsMatch(parameter.Name)
+                )
+            )
                 Gaps.Report("unknown-private-property", name);
         WriteAll(Match(parameters, Name));
     }
@@ -191,9 +247,13 @@ partial class GetClusterAvailableDiskCommand
     {
         // Piped input is bound to both parameters.
         string number = DiskNumber(Disk ?? InputObject);
-        if (number == null && Disk != null && Disk.BaseObject is not PowerShell.Cluster) throw Invalid($"'{Disk}' is not from Get-Disk.");
-        if (number == null) RequireClusterInput();
-        WriteAll(Values<ClusterDiskInfo>("available-disks").FindAll(disk => number == null || Is(disk, "Number", number)));
+        if (number == null && Disk != null && Disk.BaseObject is not PowerShell.Cluster)
+            throw Invalid($"'{Disk}' is not from Get-Disk.");
+        if (number == null)
+            RequireClusterInput();
+        WriteAll(
+            Values<ClusterDiskInfo>("available-disks").FindAll(disk => number == null || Is(disk, "Number", number))
+        );
     }
 }
 
@@ -208,6 +268,9 @@ partial class GetClusterAccessCommand
 
 partial class GetClusterFaultDomainCommand
 {
-    protected override void Run() => WriteInstances(Match(Values<MSCluster_FaultDomain>("fault-domains"), Name)
-        .FindAll(domain => Type?.Contains(domain.Type) != false && IsAny(domain, "Id", Id)));
+    protected override void Run() =>
+        WriteInstances(
+            Match(Values<MSCluster_FaultDomain>("fault-domains"), Name)
+                .FindAll(domain => Type?.Contains(domain.Type) != false && IsAny(domain, "Id", Id))
+        );
 }

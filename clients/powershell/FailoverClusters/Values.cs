@@ -10,7 +10,8 @@ namespace Microsoft.FailoverClusters.PowerShell;
 /// <summary>The exception of every error of this module. ErrorCode is a Win32 error code, or 0.</summary>
 public class ClusterCmdletException : Exception
 {
-    public ClusterCmdletException(string message, int errorCode = 0) : base(message) => ErrorCode = errorCode;
+    public ClusterCmdletException(string message, int errorCode = 0)
+        : base(message) => ErrorCode = errorCode;
 
     public int ErrorCode { get; }
 }
@@ -27,27 +28,48 @@ public abstract class ClusterObject : LabObject
         Refill(Lab.Patch($"{Route}/{Uri.EscapeDataString(Field(this, "Id") ?? ToString())}{ViewOf(this)}", values));
 
     internal List<ClusterNode> OwnerNodes() =>
-        Row(this).GetProperty("owner_nodes").EnumerateArray().Select(name => From<ClusterNode>(name, ViewOf(this))).ToList();
+        Row(this)
+            .GetProperty("owner_nodes")
+            .EnumerateArray()
+            .Select(name => From<ClusterNode>(name, ViewOf(this)))
+            .ToList();
 
-    internal List<ClusterParameter> Parameters() => !Row(this).TryGetProperty("parameters", out var rows) ? new()
-        : rows.EnumerateArray().Select(row =>
-        {
-            var type = Enum.Parse<ClusterParameterType>(row.GetProperty("ParameterType").GetString());
-            object value = Convert(row.GetProperty("Value"), type == ClusterParameterType.UInt32 ? typeof(uint) : typeof(object));
-            return new ClusterParameter(this, row.GetProperty("Name").GetString(), value)
-            {
-                ParameterType = type, IsReadOnly = row.GetProperty("IsReadOnly").GetBoolean(),
-            };
-        }).Concat((Field(this, "missing_parameters") ?? "").Split(' ', StringSplitOptions.RemoveEmptyEntries)
-            .Except(rows.EnumerateArray().Select(row => row.GetProperty("Name").GetString()))
-            .Select(name => new ClusterParameter(this, name, null) { IsEmulated = false, IsReadOnly = true })).ToList();
+    internal List<ClusterParameter> Parameters() =>
+        !Row(this).TryGetProperty("parameters", out var rows)
+            ? new()
+            : rows.EnumerateArray()
+                .Select(row =>
+                {
+                    var type = Enum.Parse<ClusterParameterType>(row.GetProperty("ParameterType").GetString());
+                    object value = Convert(
+                        row.GetProperty("Value"),
+                        type == ClusterParameterType.UInt32 ? typeof(uint) : typeof(object)
+                    );
+                    return new ClusterParameter(this, row.GetProperty("Name").GetString(), value)
+                    {
+                        ParameterType = type,
+                        IsReadOnly = row.GetProperty("IsReadOnly").GetBoolean(),
+                    };
+                })
+                .Concat(
+                    (Field(this, "missing_parameters") ?? "")
+                        .Split(' ', StringSplitOptions.RemoveEmptyEntries)
+                        .Except(rows.EnumerateArray().Select(row => row.GetProperty("Name").GetString()))
+                        .Select(name => new ClusterParameter(this, name, null)
+                        {
+                            IsEmulated = false,
+                            IsReadOnly = true,
+                        })
+                )
+                .ToList();
 }
 
 partial class Cluster
 {
     const string CacheSizeIn2012 = "SharedVolumeBlockCacheSizeInMB";
 
-    public static object GetCacheSizeIn2012(PSObject cluster) => ((Cluster)cluster.BaseObject).Read<uint>(CacheSizeIn2012);
+    public static object GetCacheSizeIn2012(PSObject cluster) =>
+        ((Cluster)cluster.BaseObject).Read<uint>(CacheSizeIn2012);
 
     public static void SetCacheSizeIn2012(PSObject cluster, object size) =>
         ((Cluster)cluster.BaseObject).Write(CacheSizeIn2012, LanguagePrimitives.ConvertTo<uint>(size));
@@ -57,8 +79,13 @@ partial class Cluster
     {
         var cluster = PSObject.AsPSObject(this);
         if (Field(this, CacheSizeIn2012) != null)
-            cluster.Properties.Add(new PSCodeProperty(
-                CacheSizeIn2012, GetType().GetMethod(nameof(GetCacheSizeIn2012)), GetType().GetMethod(nameof(SetCacheSizeIn2012))));
+            cluster.Properties.Add(
+                new PSCodeProperty(
+                    CacheSizeIn2012,
+                    GetType().GetMethod(nameof(GetCacheSizeIn2012)),
+                    GetType().GetMethod(nameof(SetCacheSizeIn2012))
+                )
+            );
         return cluster;
     }
 }

@@ -18,10 +18,19 @@ public sealed class CimInstancesAttribute(bool required) : ArgumentTransformatio
 {
     public override object Transform(EngineIntrinsics engine, object given)
     {
-        static bool IsInstance(object item) => item != null && PSObject.AsPSObject(item).TypeNames.Any(name =>
-            name.StartsWith("Microsoft.Management.Infrastructure.CimInstance") || name.StartsWith("System.Management.ManagementObject"));
+        static bool IsInstance(object item) =>
+            item != null
+            && PSObject
+                .AsPSObject(item)
+                .TypeNames.Any(name =>
+                    name.StartsWith("Microsoft.Management.Infrastructure.CimInstance")
+                    || name.StartsWith("System.Management.ManagementObject")
+                );
         var items = LanguagePrimitives.GetEnumerable(given)?.Cast<object>() ?? new[] { given };
-        return items.All(item => IsInstance(item) == required) ? given
-            : throw new PSInvalidCastException(required ? "The value is not a CIM instance." : "The value is not a CIM session.");
+        return items.All(item => IsInstance(item) == required)
+            ? given
+            : throw new PSInvalidCastException(
+                required ? "The value is not a CIM instance." : "The value is not a CIM session."
+            );
     }
 }

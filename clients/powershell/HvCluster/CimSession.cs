@@ -12,7 +12,13 @@ public sealed record CimSession(uint Id, string Name, Guid InstanceId, string Co
     /// <summary>Returns the session through which an object of `computer` was fetched. It is not listed.</summary>
     public static CimSession To(string computer) => new(0, null, Guid.Empty, computer, null);
 
-    public void Close() { lock (Open) Open.Remove(this); }
+    public void Close()
+    {
+        lock (Open)
+            Open.Remove(this);
+    }
+
     public void Dispose() => Close();
+
     public override string ToString() => $"CimSession: {ComputerName}";
 }

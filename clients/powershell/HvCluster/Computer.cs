@@ -10,7 +10,10 @@ public static class Computer
     /// <summary>Returns the node that `name` means: this node for null, "." or localhost; otherwise the name without its domain.</summary>
     public static string Resolve(string name)
     {
-        if (name is null or "" or "." or "127.0.0.1" or "::1" || name.Equals("localhost", StringComparison.OrdinalIgnoreCase))
+        if (
+            name is null or "" or "." or "127.0.0.1" or "::1"
+            || name.Equals("localhost", StringComparison.OrdinalIgnoreCase)
+        )
             return Lab.Node;
         string suffix = "." + Environment.GetEnvironmentVariable("USERDNSDOMAIN");
         return name.EndsWith(suffix, StringComparison.OrdinalIgnoreCase) ? name[..^suffix.Length] : name;
@@ -21,15 +24,23 @@ public static class Computer
     {
         var names = new List<string>();
         foreach (object item in LanguagePrimitives.GetEnumerable(given) ?? new[] { given })
-            names.Add(Resolve(item is null or string ? (string)item
-                : (PSObject.AsPSObject(item).Properties["ComputerName"]?.Value ?? item).ToString()));
+            names.Add(
+                Resolve(
+                    item is null or string
+                        ? (string)item
+                        : (PSObject.AsPSObject(item).Properties["ComputerName"]?.Value ?? item).ToString()
+                )
+            );
         return names;
     }
 
     /// <summary>Returns whether `name` is a node or the cluster in the list that the session fetched at its start.</summary>
-    internal static bool IsKnown(string name) => Lab.Last("computers")?.Rows.Exists(computer =>
-        name.Equals(computer.GetProperty("name").GetString(), StringComparison.OrdinalIgnoreCase)
-        || name.Equals(computer.GetProperty("cluster").GetString(), StringComparison.OrdinalIgnoreCase)) == true;
+    internal static bool IsKnown(string name) =>
+        Lab.Last("computers")
+            ?.Rows.Exists(computer =>
+                name.Equals(computer.GetProperty("name").GetString(), StringComparison.OrdinalIgnoreCase)
+                || name.Equals(computer.GetProperty("cluster").GetString(), StringComparison.OrdinalIgnoreCase)
+            ) == true;
 }
 
 partial class StopComputerCommand
@@ -38,7 +49,14 @@ partial class StopComputerCommand
     {
         foreach (string name in ComputerName ?? new[] { "." })
             if (ShouldProcess(Computer.Resolve(name), "Shut down the computer"))
-                Try(name, () => RemoteProcess.WhileShuttingDown(Computer.Resolve(name), () => Post("shutdown", "name", Computer.Resolve(name))));
+                Try(
+                    name,
+                    () =>
+                        RemoteProcess.WhileShuttingDown(
+                            Computer.Resolve(name),
+                            () => Post("shutdown", "name", Computer.Resolve(name))
+                        )
+                );
     }
 }
 
@@ -48,6 +66,13 @@ partial class RestartComputerCommand
     {
         foreach (string name in ComputerName ?? new[] { "." })
             if (ShouldProcess(Computer.Resolve(name), "Restart the computer"))
-                Try(name, () => RemoteProcess.WhileShuttingDown(Computer.Resolve(name), () => Post("restart", "name", Computer.Resolve(name))));
+                Try(
+                    name,
+                    () =>
+                        RemoteProcess.WhileShuttingDown(
+                            Computer.Resolve(name),
+                            () => Post("restart", "name", Computer.Resolve(name))
+                        )
+                );
     }
 }

@@ -16,7 +16,8 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
     public string Local => WindowsPath.ToLocal(Path, Host);
 
     /// <summary>Reads one file, and none of its parents.</summary>
-    public static DiskChain At(string path, string host) => new(path, host, VirtualDisk.Read(WindowsPath.ToLocal(path, host)));
+    public static DiskChain At(string path, string host) =>
+        new(path, host, VirtualDisk.Read(WindowsPath.ToLocal(path, host)));
 
     /// <summary>Returns this disk, and then all its parents.</summary>
     public List<DiskChain> Open(bool toResize = false)
@@ -24,9 +25,11 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         List<DiskChain> chain = [this];
         while (chain[^1] is { Disk.Parent: not null } child)
         {
-            if (chain.Count > MaxParents) throw new IOException($"The chain of parents of '{Path}' is too long.");
+            if (chain.Count > MaxParents)
+                throw new IOException($"The chain of parents of '{Path}' is too long.");
             chain.Add(child.OpenParent());
-            if (!toResize) child.RequireSizeOf(chain[^1]);
+            if (!toResize)
+                child.RequireSizeOf(chain[^1]);
         }
         return chain;
     }
@@ -35,8 +38,10 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
     {
         string path = ParentPath();
         if (!IsDiskFile(path))
-            throw new IOException($"The chain of virtual hard disks is broken. The system cannot locate the parent virtual hard disk '{path}' for the "
-                + $"differencing disk '{Path}'. (0xC03A000D) hvcluster: put the parent back; or give its new path to Set-VHD -ParentPath");
+            throw new IOException(
+                $"The chain of virtual hard disks is broken. The system cannot locate the parent virtual hard disk '{path}' for the "
+                    + $"differencing disk '{Path}'. (0xC03A000D) hvcluster: put the parent back; or give its new path to Set-VHD -ParentPath"
+            );
         var parent = At(path, Host);
         RequireChildOf(parent);
         return parent;
@@ -46,31 +51,40 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
 
     void RequireSizeOf(DiskChain parent)
     {
-        if (parent.Disk.Size <= Disk.Size) return;
-        throw new IOException($"The chain of virtual hard disks is corrupted. The parent virtual hard disk '{parent.Path}' is larger than the differencing "
-            + $"disk '{Path}'. (0xC03A0017) hvcluster: put the original parent back; or run `Resize-VHD {Quoted(Path)} {parent.Disk.Size} -ComputerName {Host}`");
+        if (parent.Disk.Size <= Disk.Size)
+            return;
+        throw new IOException(
+            $"The chain of virtual hard disks is corrupted. The parent virtual hard disk '{parent.Path}' is larger than the differencing "
+                + $"disk '{Path}'. (0xC03A0017) hvcluster: put the original parent back; or run `Resize-VHD {Quoted(Path)} {parent.Disk.Size} -ComputerName {Host}`"
+        );
     }
 
     public void RequireChildOf(DiskChain parent)
     {
-        if (Disk.IsChildOf(parent.Disk)) return;
-        throw new IOException($"The chain of virtual hard disks is corrupted. There is a mismatch in the identifiers of the parent virtual hard disk "
-            + $"'{parent.Path}' and differencing disk '{Path}'. (0xC03A000E) hvcluster: put the original parent back; or, if this one has the same data, "
-            + $"run `Set-VHD {Quoted(Path)} -ParentPath {Quoted(parent.Path)} -IgnoreIdMismatch -ComputerName {Host}`");
+        if (Disk.IsChildOf(parent.Disk))
+            return;
+        throw new IOException(
+            $"The chain of virtual hard disks is corrupted. There is a mismatch in the identifiers of the parent virtual hard disk "
+                + $"'{parent.Path}' and differencing disk '{Path}'. (0xC03A000E) hvcluster: put the original parent back; or, if this one has the same data, "
+                + $"run `Set-VHD {Quoted(Path)} -ParentPath {Quoted(parent.Path)} -IgnoreIdMismatch -ComputerName {Host}`"
+        );
     }
 
     /// <summary>Returns where the parent is, or else where it should be. Returns "" for a disk without a parent.</summary>
     public string ParentPath()
     {
-        if (Disk.Parent == null) return "";
+        if (Disk.Parent == null)
+            return "";
         var recorded = RecordedPaths();
         string beside = Resolve(recorded[^1].Split('\\', '/')[^1]); // up to format 14, no relative path was recorded
-        bool IsParent(string path) => IsDiskFile(path) && Disk.IsChildOf(VirtualDisk.TryRead(WindowsPath.ToLocal(path, Host)));
+        bool IsParent(string path) =>
+            IsDiskFile(path) && Disk.IsChildOf(VirtualDisk.TryRead(WindowsPath.ToLocal(path, Host)));
         return recorded.Find(IsParent) ?? recorded.Find(IsDiskFile) ?? (IsParent(beside) ? beside : recorded[^1]);
     }
 
     /// <summary>Returns the full paths that a differencing disk has for its parent, in the order in which they are tried.</summary>
-    public List<string> RecordedPaths() => new[] { Disk.Parent.RelativePath, Disk.Parent.AbsolutePath }.Where(path => path != "").Select(Resolve).ToList();
+    public List<string> RecordedPaths() =>
+        new[] { Disk.Parent.RelativePath, Disk.Parent.AbsolutePath }.Where(path => path != "").Select(Resolve).ToList();
 
     /// <summary>Returns what a child at `path` records about this disk. Only a child on the same drive or share has a relative path.</summary>
     public ParentLocator LocatorFor(string path)
@@ -78,7 +92,8 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         var parent = Split(Path);
         var child = Split(path);
         static bool IsSame(string one, string other) => one.Equals(other, StringComparison.OrdinalIgnoreCase);
-        if (!IsSame(parent.Root, child.Root)) return new([Disk.DataWriteId], "", Path);
+        if (!IsSame(parent.Root, child.Root))
+            return new([Disk.DataWriteId], "", Path);
         string[] folders = child.Names[..^1];
         int common = folders.Zip(parent.Names, IsSame).TakeWhile(isSame => isSame).Count();
         var steps = Enumerable.Repeat("..", folders.Length - common).DefaultIfEmpty(".");
@@ -93,17 +108,23 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
     {
         var parent = At(path, Host);
         RequireChildOf(parent);
-        if (RecordedPaths().Exists(recorded => recorded != path)) SetParent(parent);
+        if (RecordedPaths().Exists(recorded => recorded != path))
+            SetParent(parent);
     }
 
-    bool IsDiskFile(string path) => VirtualDisk.HasExtension(path) && FileSystems.IsAvailable(path, Host) && File.Exists(WindowsPath.ToLocal(path, Host));
+    bool IsDiskFile(string path) =>
+        VirtualDisk.HasExtension(path)
+        && FileSystems.IsAvailable(path, Host)
+        && File.Exists(WindowsPath.ToLocal(path, Host));
 
     /// <summary>Returns the full form of a path in this disk's locator. A relative one cannot leave the drive or share.</summary>
     string Resolve(string path)
     {
         path = path.Split('\0')[0];
-        if (path.StartsWith(@"\\?\") && WindowsPath.IsRooted(path[4..])) return path[4..];
-        if (WindowsPath.IsRooted(path) || path.StartsWith('/')) return path;
+        if (path.StartsWith(@"\\?\") && WindowsPath.IsRooted(path[4..]))
+            return path[4..];
+        if (WindowsPath.IsRooted(path) || path.StartsWith('/'))
+            return path;
         var (root, names) = Split(Path);
         string full = System.IO.Path.GetFullPath(path.Replace('\\', '/'), "/" + string.Join('/', names[..^1]));
         return root == "" ? full : root + full.Replace('/', '\\');

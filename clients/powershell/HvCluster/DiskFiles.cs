@@ -15,36 +15,50 @@ namespace HvCluster;
 /// </summary>
 static class DiskFiles
 {
-    const long ReadError = -2, WriteError = -3;
+    const long ReadError = -2,
+        WriteError = -3;
 
-    public static readonly JsonSerializerOptions Json = new() { PropertyNamingPolicy = JsonNamingPolicy.SnakeCaseLower };
+    public static readonly JsonSerializerOptions Json = new()
+    {
+        PropertyNamingPolicy = JsonNamingPolicy.SnakeCaseLower,
+    };
 
-    static readonly string[] Command = Environment.GetEnvironmentVariable("HVC_DISK_FILES")?.Split('\n')
+    static readonly string[] Command =
+        Environment.GetEnvironmentVariable("HVC_DISK_FILES")?.Split('\n')
         ?? ["hvc", "--module", "frontends.powershell.disk_files"];
 
     /// <summary>A process that waits for the next request, or null. It ends with this one, when its input closes.</summary>
     static Process idle;
 
     /// <summary>Performs a request that returns nothing.</summary>
-    public static void Run(object request, IEnumerable<(long Offset, byte[] Data)> extents = null) => _ = Ask(request, extents).Count();
+    public static void Run(object request, IEnumerable<(long Offset, byte[] Data)> extents = null) =>
+        _ = Ask(request, extents).Count();
 
     /// <summary>Sends a request with its extents, and yields the frames of the reply.</summary>
-    public static IEnumerable<(long Offset, byte[] Data)> Ask(object request, IEnumerable<(long Offset, byte[] Data)> extents = null)
+    public static IEnumerable<(long Offset, byte[] Data)> Ask(
+        object request,
+        IEnumerable<(long Offset, byte[] Data)> extents = null
+    )
     {
         var process = Send(JsonSerializer.Serialize(request, Json));
         bool isComplete = false;
         try
         {
-            foreach (var (offset, data) in extents ?? []) SendFrame(process, offset, data);
+            foreach (var (offset, data) in extents ?? [])
+                SendFrame(process, offset, data);
             SendFrame(process, 0, []);
             while (!isComplete)
             {
                 var (offset, data) = Receive(process);
                 isComplete = offset is ReadError or WriteError || data.Length == 0;
-                if (offset == WriteError) throw new IOException($"hvcluster: {Encoding.UTF8.GetString(data)}");
+                if (offset == WriteError)
+                    throw new IOException($"hvcluster: {Encoding.UTF8.GetString(data)}");
                 if (offset == ReadError)
-                    throw new IOException($"The file or directory is corrupted and unreadable. (0x80070570) hvcluster: {Encoding.UTF8.GetString(data)}");
-                if (!isComplete) yield return (offset, data);
+                    throw new IOException(
+                        $"The file or directory is corrupted and unreadable. (0x80070570) hvcluster: {Encoding.UTF8.GetString(data)}"
+                    );
+                if (!isComplete)
+                    yield return (offset, data);
             }
         }
         finally
@@ -59,15 +73,22 @@ static class DiskFiles
         try
         {
             if (Interlocked.Exchange(ref idle, null) is not { HasExited: false } process)
-                process = Process.Start(new ProcessStartInfo(Command[0], Command[1..])
-                {
-                    RedirectStandardInput = true, RedirectStandardOutput = true, RedirectStandardError = true,
-                    StandardInputEncoding = Encoding.ASCII,
-                });
+                process = Process.Start(
+                    new ProcessStartInfo(Command[0], Command[1..])
+                    {
+                        RedirectStandardInput = true,
+                        RedirectStandardOutput = true,
+                        RedirectStandardError = true,
+                        StandardInputEncoding = Encoding.ASCII,
+                    }
+                );
             process.StandardInput.WriteLine(request);
             return process;
         }
-        catch (Exception error) when (error is IOException or System.ComponentModel.Win32Exception) { throw Failed(error.Message); }
+        catch (Exception error) when (error is IOException or System.ComponentModel.Win32Exception)
+        {
+            throw Failed(error.Message);
+        }
     }
 
     static void SendFrame(Process process, long offset, byte[] data)
@@ -79,7 +100,10 @@ static class DiskFiles
             input.Write(data.Length);
             input.Write(data);
         }
-        catch (IOException) { throw Failed(process.StandardError.ReadToEnd().Trim()); }
+        catch (IOException)
+        {
+            throw Failed(process.StandardError.ReadToEnd().Trim());
+        }
     }
 
     static (long Offset, byte[] Data) Receive(Process process)
@@ -92,8 +116,12 @@ static class DiskFiles
             output.BaseStream.ReadExactly(data);
             return (offset, data);
         }
-        catch (EndOfStreamException) { throw Failed(process.StandardError.ReadToEnd().Trim()); }
+        catch (EndOfStreamException)
+        {
+            throw Failed(process.StandardError.ReadToEnd().Trim());
+        }
     }
 
-    static LabException Failed(string reason) => new($"hvcluster's process for virtual disk files has failed: {reason}");
+    static LabException Failed(string reason) =>
+        new($"hvcluster's process for virtual disk files has failed: {reason}");
 }

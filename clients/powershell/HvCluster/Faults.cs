@@ -10,8 +10,14 @@ public abstract class FaultCmdlet : LabCmdlet
 
     protected void Act(string action, params object[] body)
     {
-        try { WriteVerbose(Post(action, body).GetProperty("message").GetString()); }
-        catch (LabException error) { ThrowTerminatingError(Translate(error, null)); }
+        try
+        {
+            WriteVerbose(Post(action, body).GetProperty("message").GetString());
+        }
+        catch (LabException error)
+        {
+            ThrowTerminatingError(Translate(error, null));
+        }
     }
 }
 
@@ -62,7 +68,12 @@ partial class WaitHvcConditionCommand
     bool Holds()
     {
         lastError = "";
-        try { return LanguagePrimitives.IsTrue(Condition.InvokeWithContext(null, new() { new("ErrorActionPreference", ActionPreference.Stop) })); }
+        try
+        {
+            return LanguagePrimitives.IsTrue(
+                Condition.InvokeWithContext(null, new() { new("ErrorActionPreference", ActionPreference.Stop) })
+            );
+        }
         catch (RuntimeException error) when (error is not PipelineStoppedException)
         {
             lastError = $" The last error was: {error.Message}";
@@ -73,7 +84,8 @@ partial class WaitHvcConditionCommand
     protected override void Run()
     {
         double seconds = TimeoutSeconds ?? DefaultTimeoutSeconds;
-        if (WaitUntil(Holds, seconds)) return;
+        if (WaitUntil(Holds, seconds))
+            return;
         string message = $"Timed out after {seconds} s waiting for {{{Condition}}}.{lastError}";
         ThrowTerminatingError(Translate(new LabException(message, null, ErrorCategory.OperationTimeout), null));
     }

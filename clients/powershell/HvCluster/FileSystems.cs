@@ -15,7 +15,8 @@ namespace HvCluster;
 public static class FileSystems
 {
     const StringComparison AnyCase = StringComparison.OrdinalIgnoreCase;
-    const string NoNetworkPath = "The network path was not found", NotReady = "The device is not ready";
+    const string NoNetworkPath = "The network path was not found",
+        NotReady = "The device is not ready";
     const int MaxPauseMs = 20_000;
 
     /// <summary>When a wait for each paused volume was last given up, so that one command does not wait again and again.</summary>
@@ -23,12 +24,14 @@ public static class FileSystems
 
     static string Text(JsonElement row, string field) => row.GetProperty(field).GetString();
 
-    static string[] LettersOf(JsonElement computer) => computer.GetProperty("drives").EnumerateArray().Select(letter => letter.GetString()).ToArray();
+    static string[] LettersOf(JsonElement computer) =>
+        computer.GetProperty("drives").EnumerateArray().Select(letter => letter.GetString()).ToArray();
 
     internal static JsonElement? Known(string host)
     {
         foreach (var computer in Lab.Computers)
-            if (host.Equals(Text(computer, "name"), AnyCase)) return computer;
+            if (host.Equals(Text(computer, "name"), AnyCase))
+                return computer;
         return null;
     }
 
@@ -37,17 +40,22 @@ public static class FileSystems
 
     /// <summary>Records that a drive is missing, and returns the error.</summary>
     public static LabException MissingDrive(string letter) =>
-        LabException.NotEmulated($"The drive {letter.ToUpperInvariant()}", "add it to the lab file as [[windows.drive]]");
+        LabException.NotEmulated(
+            $"The drive {letter.ToUpperInvariant()}",
+            "add it to the lab file as [[windows.drive]]"
+        );
 
     static DirectoryNotFoundException AsIOError(LabException missing) => new(missing.Message, missing);
 
     /// <summary>Returns the real folder of a host's drive. Throws IOException if there is no such host or drive.</summary>
     internal static string DriveOf(string host, string letter)
     {
-        if (letter == "C" && host.Equals(Lab.Node, AnyCase)) return WindowsPath.Drive(Lab.Node);
+        if (letter == "C" && host.Equals(Lab.Node, AnyCase))
+            return WindowsPath.Drive(Lab.Node);
         var computer = Known(host) ?? Reach(host);
         bool ofRole = !LettersOf(computer).Contains(letter);
-        if (ofRole && !RoleFiles.Letters.Contains(letter)) throw AsIOError(MissingDrive(letter));
+        if (ofRole && !RoleFiles.Letters.Contains(letter))
+            throw AsIOError(MissingDrive(letter));
         return WindowsPath.Drive(Text(computer, "name"), letter, ofRole);
     }
 
@@ -57,8 +65,14 @@ public static class FileSystems
 
     static JsonElement Reach(string host)
     {
-        try { return Lab.Recent("computers/" + Uri.EscapeDataString(host)).Rows[0]; }
-        catch (LabException error) { throw new IOException($"{NoNetworkPath}. hvcluster: {error.Message}"); }
+        try
+        {
+            return Lab.Recent("computers/" + Uri.EscapeDataString(host)).Rows[0];
+        }
+        catch (LabException error)
+        {
+            throw new IOException($"{NoNetworkPath}. hvcluster: {error.Message}");
+        }
     }
 
     /// <summary>Throws IOException unless `node` can use a real path on the lab's drives, and brings a volume's files up to date.</summary>
@@ -66,7 +80,8 @@ public static class FileSystems
     {
         var (host, path) = WindowsPath.Locate(local);
         OpenFiles.Watch();
-        if (host != null && !host.Equals(Lab.Node, AnyCase)) Reach(host);
+        if (host != null && !host.Equals(Lab.Node, AnyCase))
+            Reach(host);
         switch (path.TrimEnd('\\').Split('\\'))
         {
             case ["", "", _, _, ..] or [[_, ':'], ..] when RoleFiles.Contains(local):
@@ -78,7 +93,8 @@ public static class FileSystems
             case ["", "", var server, var share, ..]:
                 RequireShare($@"\\{server}\{share}", node);
                 break;
-            case ["C:", var folder, var volume, ..] when WindowsPath.IsShared(path) && !volume.AsSpan().ContainsAny('*', '?'):
+            case ["C:", var folder, var volume, ..]
+                when WindowsPath.IsShared(path) && !volume.AsSpan().ContainsAny('*', '?'):
                 RequireVolume($@"C:\{folder}\{volume}", host ?? node, needsSpace);
                 break;
             case ["C:", ..] when WindowsPath.IsShared(path + @"\"):
@@ -92,8 +108,14 @@ public static class FileSystems
 
     public static bool IsAvailable(string path, string node)
     {
-        try { WindowsPath.ToLocal(path, node); }
-        catch (IOException) { return false; }
+        try
+        {
+            WindowsPath.ToLocal(path, node);
+        }
+        catch (IOException)
+        {
+            return false;
+        }
         return true;
     }
 
@@ -106,24 +128,42 @@ public static class FileSystems
             if (host == null)
                 foreach (var row in Rows(Lab.Node).Where(row => path.StartsWith(Text(row, "Path") + @"\", AnyCase)))
                 {
-                    if (Text(row, "problem") != "") return !row.GetProperty("paused").GetBoolean();
+                    if (Text(row, "problem") != "")
+                        return !row.GetProperty("paused").GetBoolean();
                     host = Text(row, "host");
                 }
-            if (host != null && !host.Equals(Lab.Node, AnyCase)) Reach(host);
+            if (host != null && !host.Equals(Lab.Node, AnyCase))
+                Reach(host);
             return false;
         }
-        catch (Exception error) when (error is IOException or LabException) { return true; }
+        catch (Exception error) when (error is IOException or LabException)
+        {
+            return true;
+        }
     }
 
     /// <summary>Reports a new file that is larger than the free space of a host's drive.</summary>
     public static void ReportIfTooLarge(string local)
     {
-        if (!WindowsPath.IsOnDrives(local) || WindowsPath.Locate(WindowsPath.Canonical(local)) is not (string host, var path)) return;
+        if (
+            !WindowsPath.IsOnDrives(local)
+            || WindowsPath.Locate(WindowsPath.Canonical(local)) is not (string host, var path)
+        )
+            return;
         List<JsonElement> drives;
-        try { drives = Lab.Recent(Lab.Query("windows/cim/Win32_LogicalDisk", "as_node", host)).Rows; }
-        catch (LabException) when (host.Equals(Lab.Node, AnyCase)) { return; } // the script has outlived its node
+        try
+        {
+            drives = Lab.Recent(Lab.Query("windows/cim/Win32_LogicalDisk", "as_node", host)).Rows;
+        }
+        catch (LabException) when (host.Equals(Lab.Node, AnyCase))
+        {
+            return;
+        } // the script has outlived its node
         foreach (var drive in drives)
-            if (path.StartsWith(Text(drive, "DeviceID")) && new FileInfo(local).Length > drive.GetProperty("FreeSpace").GetInt64())
+            if (
+                path.StartsWith(Text(drive, "DeviceID"))
+                && new FileInfo(local).Length > drive.GetProperty("FreeSpace").GetInt64()
+            )
                 Gaps.Report("drive-never-fills", WindowsPath.FromLocal(local));
     }
 
@@ -132,23 +172,35 @@ public static class FileSystems
     static void RequireShare(string root, string node)
     {
         var share = Find(root, node, NoNetworkPath) ?? throw MissingShare(root, node);
-        if (Text(share, "problem") != "") throw new IOException($"{NoNetworkPath}: '{root}'. hvcluster: {Text(share, "problem")}");
-        if (Text(share, "host") is string host) Reach(host);
+        if (Text(share, "problem") != "")
+            throw new IOException($"{NoNetworkPath}: '{root}'. hvcluster: {Text(share, "problem")}");
+        if (Text(share, "host") is string host)
+            Reach(host);
         Directory.CreateDirectory(WindowsPath.InStoredCase(WindowsPath.Place(Text(share, "Path"), node)));
     }
 
     static IOException MissingShare(string root, string node)
     {
         string server = root[..(root.LastIndexOf('\\') + 1)];
-        var others = Rows(node).Where(row => Text(row, "role") != null).Select(row => Text(row, "Path")).Where(path => path.StartsWith(server, AnyCase)).ToList();
-        return others.Count == 0 ? AsIOError(LabException.NotEmulated($"The share {root}", "add it to the lab file as [[windows.share]]"))
-            : new IOException($"The network name cannot be found: '{root}'. hvcluster: use {string.Join(" or ", others)}, or create the share with New-SmbShare");
+        var others = Rows(node)
+            .Where(row => Text(row, "role") != null)
+            .Select(row => Text(row, "Path"))
+            .Where(path => path.StartsWith(server, AnyCase))
+            .ToList();
+        return others.Count == 0
+            ? AsIOError(LabException.NotEmulated($"The share {root}", "add it to the lab file as [[windows.share]]"))
+            : new IOException(
+                $"The network name cannot be found: '{root}'. hvcluster: use {string.Join(" or ", others)}, or create the share with New-SmbShare"
+            );
     }
 
     static void RequireVolume(string root, string node, bool needsSpace)
     {
-        JsonElement Current() => Find(root, node, NotReady)
-            ?? throw new DirectoryNotFoundException($"'{root}' is not on a Cluster Shared Volume. Get-ClusterSharedVolume lists their folders.");
+        JsonElement Current() =>
+            Find(root, node, NotReady)
+            ?? throw new DirectoryNotFoundException(
+                $"'{root}' is not on a Cluster Shared Volume. Get-ClusterSharedVolume lists their folders."
+            );
         long start = Environment.TickCount64;
         bool hasJustWaited = GaveUpAt.TryGetValue(root, out long gaveUp) && start - gaveUp < MaxPauseMs;
         var volume = Current();
@@ -157,10 +209,13 @@ public static class FileSystems
             Thread.Sleep(100);
             volume = Current();
             hasJustWaited = Environment.TickCount64 - start > MaxPauseMs;
-            if (hasJustWaited) GaveUpAt[root] = Environment.TickCount64;
+            if (hasJustWaited)
+                GaveUpAt[root] = Environment.TickCount64;
         }
-        if (Text(volume, "problem") != "") throw new IOException($"{NotReady}: '{root}'. hvcluster: {Text(volume, "problem")}");
-        if (needsSpace && volume.GetProperty("full").GetBoolean()) throw new IOException($"There is not enough space on the disk: '{root}'.");
+        if (Text(volume, "problem") != "")
+            throw new IOException($"{NotReady}: '{root}'. hvcluster: {Text(volume, "problem")}");
+        if (needsSpace && volume.GetProperty("full").GetBoolean())
+            throw new IOException($"There is not enough space on the disk: '{root}'.");
         LabFiles.Update(node);
     }
 
@@ -169,9 +224,13 @@ public static class FileSystems
         try
         {
             foreach (var row in Rows(node))
-                if (root.Equals(Text(row, "Path"), AnyCase)) return row;
+                if (root.Equals(Text(row, "Path"), AnyCase))
+                    return row;
             return null;
         }
-        catch (LabException error) { throw new IOException($"{windowsError}: '{root}'. hvcluster: {error.Message}"); }
+        catch (LabException error)
+        {
+            throw new IOException($"{windowsError}: '{root}'. hvcluster: {error.Message}");
+        }
     }
 }

@@ -21,8 +21,10 @@ namespace HvCluster;
 public static class Gaps
 {
     internal const string Variable = "HVC_GAPS";
-    const string Heading = "WARNING: The script used what hvcluster does not emulate, so it may behave differently on Windows Server:";
-    const int MaxGaps = 1000, MaxSubjects = 4;
+    const string Heading =
+        "WARNING: The script used what hvcluster does not emulate, so it may behave differently on Windows Server:";
+    const int MaxGaps = 1000,
+        MaxSubjects = 4;
     const BindingFlags Internal = BindingFlags.NonPublic | BindingFlags.Public | BindingFlags.Instance;
 
     static readonly HashSet<string> Recorded = new();
@@ -44,9 +46,11 @@ public static class Gaps
     /// <summary>Reports the difference, if any, with which the API has marked a property of `row`.</summary>
     public static void ReportMarked(JsonElement row, string property)
     {
-        if (!IsMarked(row, property, out var mark)) return;
+        if (!IsMarked(row, property, out var mark))
+            return;
         // The API does not see the ordinary files on a volume, so it marks the free space of every volume.
-        if (mark[0].ValueEquals("files-take-no-space") && !LabFiles.HasUncountedFiles(mark[1].GetString())) return;
+        if (mark[0].ValueEquals("files-take-no-space") && !LabFiles.HasUncountedFiles(mark[1].GetString()))
+            return;
         Report(mark[0].GetString(), mark[1].GetString());
     }
 
@@ -54,8 +58,10 @@ public static class Gaps
         row.TryGetProperty("differs", out mark) && mark.TryGetProperty(property, out mark);
 
     /// <summary>Whether one of our cmdlets is running. What it reads for its own use, the script does not see.</summary>
-    public static bool IsInCmdlet => Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command")
-        is LabCmdlet and not WaitHvcConditionCommand; // that one runs a block of the script
+    public static bool IsInCmdlet =>
+        Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command")
+            is LabCmdlet
+                and not WaitHvcConditionCommand; // that one runs a block of the script
 
     /// <summary>Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".</summary>
     internal static void Record(string what, string reason = null)
@@ -79,25 +85,34 @@ public static class Gaps
         Warn(text, always: false);
     }
 
-    static string Line(string difference, string subject) => $"{subject}: {Differences.Text(difference)} [{difference}]";
+    static string Line(string difference, string subject) =>
+        $"{subject}: {Differences.Text(difference)} [{difference}]";
 
-    public static string Sentence(string what, string reason) => $"{what} is not emulated by hvcluster{(reason == null ? "" : ": " + reason)}.";
+    public static string Sentence(string what, string reason) =>
+        $"{what} is not emulated by hvcluster{(reason == null ? "" : ": " + reason)}.";
 
     internal static void Start()
     {
         AppDomain.CurrentDomain.FirstChanceException += (_, thrown) => MissingNames.Notice(thrown.Exception);
-        if (!string.IsNullOrEmpty(Folder = Environment.GetEnvironmentVariable(Variable))) return;
+        if (!string.IsNullOrEmpty(Folder = Environment.GetEnvironmentVariable(Variable)))
+            return;
         Folder = Path.Combine(Path.GetTempPath(), "hvcluster-gaps-" + Path.GetRandomFileName());
         GoToClient = IsServer();
-        if (!GoToClient) Environment.SetEnvironmentVariable(Variable, Folder);
-        AppDomain.CurrentDomain.ProcessExit += (_, _) => { if (Directory.Exists(Folder)) PrintClosingWarning(); };
+        if (!GoToClient)
+            Environment.SetEnvironmentVariable(Variable, Folder);
+        AppDomain.CurrentDomain.ProcessExit += (_, _) =>
+        {
+            if (Directory.Exists(Folder))
+                PrintClosingWarning();
+        };
     }
 
     /// <summary>Passes the gaps of remote sessions on to a PSRP client.</summary>
     internal static void Relay(Cmdlet cmdlet)
     {
         if (GoToClient && Directory.Exists(Folder))
-            foreach (string gap in Take()) cmdlet.WriteWarning($"Not emulated by hvcluster: {gap}");
+            foreach (string gap in Take())
+                cmdlet.WriteWarning($"Not emulated by hvcluster: {gap}");
     }
 
     /// <summary>Returns the recorded gaps, and deletes their files.</summary>
@@ -117,14 +132,16 @@ public static class Gaps
     /// <summary>Follows a chain of properties that PowerShell does not make public. Returns null if one is null.</summary>
     internal static object Hidden(object source, params string[] names)
     {
-        foreach (string name in names) source = source?.GetType().GetProperty(name, Internal)?.GetValue(source);
+        foreach (string name in names)
+            source = source?.GetType().GetProperty(name, Internal)?.GetValue(source);
         return source;
     }
 
     static bool IsServer()
     {
         foreach (string argument in Environment.GetCommandLineArgs()[1..])
-            if (!argument.StartsWith("-No", StringComparison.OrdinalIgnoreCase)) return argument is "-s" or "-ServerMode";
+            if (!argument.StartsWith("-No", StringComparison.OrdinalIgnoreCase))
+                return argument is "-s" or "-ServerMode";
         return false;
     }
 
@@ -133,10 +150,13 @@ public static class Gaps
         string line = (reason == null ? what : $"{what}: {reason}").ReplaceLineEndings(" ");
         lock (Recorded)
         {
-            if (Folder == null || GoToClient) return;
+            if (Folder == null || GoToClient)
+                return;
             string file = Path.Combine(Folder, Environment.ProcessId.ToString());
-            if (!File.Exists(file)) Recorded.Clear(); // they were relayed
-            if (Recorded.Count == MaxGaps || !Recorded.Add(line)) return;
+            if (!File.Exists(file))
+                Recorded.Clear(); // they were relayed
+            if (Recorded.Count == MaxGaps || !Recorded.Add(line))
+                return;
             Directory.CreateDirectory(Folder);
             File.AppendAllText(file, line + "\n");
         }
@@ -149,34 +169,53 @@ public static class Gaps
     static void Warn(string text, bool always)
     {
         var runspace = Runspace.DefaultRunspace;
-        if (Hidden(runspace, "ExecutionContext", "CurrentCommandProcessor", "CommandRuntime") is not ICommandRuntime command) return;
-        object reader = GoToClient
-            ? runspace.GetType().GetMethod("GetCurrentlyRunningPipeline", Internal).Invoke(runspace, null)
-            : always ? Hidden(command, "WarningOutputPipe") : null;
-        if (reader != null && Warned.GetOrCreateValue(reader).Add(text)) command.WriteWarning(text);
+        if (
+            Hidden(runspace, "ExecutionContext", "CurrentCommandProcessor", "CommandRuntime")
+            is not ICommandRuntime command
+        )
+            return;
+        object reader =
+            GoToClient ? runspace.GetType().GetMethod("GetCurrentlyRunningPipeline", Internal).Invoke(runspace, null)
+            : always ? Hidden(command, "WarningOutputPipe")
+            : null;
+        if (reader != null && Warned.GetOrCreateValue(reader).Add(text))
+            command.WriteWarning(text);
     }
 
     static void PrintClosingWarning()
     {
         var gaps = Take();
         Directory.Delete(Folder, recursive: true);
-        if (gaps.Count == 0) return;
+        if (gaps.Count == 0)
+            return;
         Console.Error.WriteLine(Heading);
-        var differences = gaps.Select(gap => Regex.Match(gap, @"\[([a-z-]+)\]$")).Where(found => found.Success).Select(found => found.Groups[1].Value);
+        var differences = gaps.Select(gap => Regex.Match(gap, @"\[([a-z-]+)\]$"))
+            .Where(found => found.Success)
+            .Select(found => found.Groups[1].Value);
         foreach (string difference in differences.Distinct().ToList())
         {
             string ending = Line(difference, "");
             var subjects = gaps.FindAll(gap => gap.EndsWith(ending)).ConvertAll(gap => gap[..^ending.Length]);
-            if (gaps.RemoveAll(gap => gap.EndsWith(ending)) == 0) continue;
+            if (gaps.RemoveAll(gap => gap.EndsWith(ending)) == 0)
+                continue;
             string more = subjects.Count > MaxSubjects ? " and others" : "";
             Console.Error.WriteLine($"  {string.Join(", ", subjects.Take(MaxSubjects))}{more}{ending}");
         }
-        foreach (var group in gaps.GroupBy(gap => MissingProperty.Described.Match(gap) is { Success: true } found ? found.Groups["owner"].Value : gap))
-            Console.Error.WriteLine(group.Count() == 1 ? $"  {group.First()}"
-                : $"  The properties of {group.Key}: {string.Join(", ", group.Select(gap => MissingProperty.Described.Match(gap).Groups["name"].Value))}");
-        if (string.IsNullOrEmpty(Environment.GetEnvironmentVariable("HVC_STRICT"))) return;
+        foreach (
+            var group in gaps.GroupBy(gap =>
+                MissingProperty.Described.Match(gap) is { Success: true } found ? found.Groups["owner"].Value : gap
+            )
+        )
+            Console.Error.WriteLine(
+                group.Count() == 1
+                    ? $"  {group.First()}"
+                    : $"  The properties of {group.Key}: {string.Join(", ", group.Select(gap => MissingProperty.Described.Match(gap).Groups["name"].Value))}"
+            );
+        if (string.IsNullOrEmpty(Environment.GetEnvironmentVariable("HVC_STRICT")))
+            return;
         Console.Error.WriteLine("  This is a failure, because the session is strict.");
-        if (Environment.ExitCode == 0) Environment.ExitCode = 1;
+        if (Environment.ExitCode == 0)
+            Environment.ExitCode = 1;
     }
 }
 
@@ -187,7 +226,8 @@ public sealed class DifferingProperty(string name, object initial, Action report
     {
         get
         {
-            if (!Gaps.IsInCmdlet) report();
+            if (!Gaps.IsInCmdlet)
+                report();
             return base.Value;
         }
     }

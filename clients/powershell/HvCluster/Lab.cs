@@ -16,13 +16,19 @@ namespace HvCluster;
 public class LabException : Exception
 {
     public LabException(string message, string id = null, ErrorCategory category = ErrorCategory.NotSpecified)
-        : base(message) { Id = id; Category = category; }
+        : base(message)
+    {
+        Id = id;
+        Category = category;
+    }
 
     /// <summary>The first part of FullyQualifiedErrorId, or null to let the cmdlet choose it.</summary>
     public string Id { get; }
     public ErrorCategory Category { get; }
+
     /// <summary>The HTTP status, or 0 if the error did not come from the API.</summary>
     public int Status { get; init; }
+
     /// <summary>The API's problem document, if Status is not 0.</summary>
     public JsonElement Problem { get; init; }
 
@@ -47,12 +53,19 @@ public static class Lab
     public static string Node => Environment.GetEnvironmentVariable("HVC_NODE");
 
     /// <summary>Sends a first request while PowerShell starts, because .NET needs 50 ms to load its HTTP and JSON code.</summary>
-    internal static void ConnectInBackground() => new Thread(() =>
-    {
-        try { List("computers"); }
-        catch (Exception) { } // the first cmdlet meets the same error, and reports it
-        Connected.Set();
-    }) { IsBackground = true }.Start();
+    internal static void ConnectInBackground() =>
+        new Thread(() =>
+        {
+            try
+            {
+                List("computers");
+            }
+            catch (Exception) { } // the first cmdlet meets the same error, and reports it
+            Connected.Set();
+        })
+        {
+            IsBackground = true,
+        }.Start();
 
     /// <summary>The reply to that request, or nothing if the API is silent.</summary>
     internal static List<JsonElement> Computers
@@ -70,7 +83,8 @@ public static class Lab
     {
         for (int i = 0; i < pairs.Length; i += 2)
             if (pairs[i + 1] != null)
-                path += (path.Contains('?') ? "&" : "?") + pairs[i] + "=" + Uri.EscapeDataString(pairs[i + 1].ToString());
+                path +=
+                    (path.Contains('?') ? "&" : "?") + pairs[i] + "=" + Uri.EscapeDataString(pairs[i + 1].ToString());
         return path;
     }
 
@@ -79,7 +93,8 @@ public static class Lab
     {
         var body = new Dictionary<string, object>();
         for (int i = 0; i < pairs.Length; i += 2)
-            if (pairs[i + 1] != null) body[(string)pairs[i]] = pairs[i + 1];
+            if (pairs[i + 1] != null)
+                body[(string)pairs[i]] = pairs[i + 1];
         return body;
     }
 
@@ -90,7 +105,8 @@ public static class Lab
         new StreamReader(Send(HttpMethod.Get, path, null, cancel)).ReadToEnd();
 
     /// <summary>Fetches a reply of any size into a temporary file.</summary>
-    public static Stream GetStream(string path, CancellationToken cancel = default) => Send(HttpMethod.Get, path, null, cancel, TemporaryFile());
+    public static Stream GetStream(string path, CancellationToken cancel = default) =>
+        Send(HttpMethod.Get, path, null, cancel, TemporaryFile());
 
     public static JsonElement PostStream(string path, Stream body, CancellationToken cancel = default) =>
         Change(HttpMethod.Post, path, new StreamContent(body), cancel);
@@ -98,14 +114,20 @@ public static class Lab
     /// <summary>Returns an empty file that is deleted when it is closed.</summary>
     public static Stream TemporaryFile() => File.Create(Path.GetTempFileName(), 1 << 16, FileOptions.DeleteOnClose);
 
-    public static JsonElement Post(string path, object body, CancellationToken cancel = default) => Change(HttpMethod.Post, path, body, cancel);
+    public static JsonElement Post(string path, object body, CancellationToken cancel = default) =>
+        Change(HttpMethod.Post, path, body, cancel);
 
-    public static JsonElement Patch(string path, object body, CancellationToken cancel = default) => Change(HttpMethod.Patch, path, body, cancel);
+    public static JsonElement Patch(string path, object body, CancellationToken cancel = default) =>
+        Change(HttpMethod.Patch, path, body, cancel);
 
     static JsonElement Change(HttpMethod method, string path, object body, CancellationToken cancel)
     {
-        var content = body as HttpContent ?? new StringContent(JsonSerializer.Serialize(body), Encoding.UTF8, "application/json");
-        try { return JsonDocument.Parse(Send(method, path, content, cancel)).RootElement; }
+        var content =
+            body as HttpContent ?? new StringContent(JsonSerializer.Serialize(body), Encoding.UTF8, "application/json");
+        try
+        {
+            return JsonDocument.Parse(Send(method, path, content, cancel)).RootElement;
+        }
         finally
         {
             Interlocked.Increment(ref changes);
@@ -136,11 +158,15 @@ public static class Lab
         internal Listing(JsonElement found, int changesBefore)
         {
             this.changesBefore = changesBefore;
-            if (found.ValueKind != JsonValueKind.Array) Rows.Add(found);
-            else foreach (var row in found.EnumerateArray()) Rows.Add(row);
+            if (found.ValueKind != JsonValueKind.Array)
+                Rows.Add(found);
+            else
+                foreach (var row in found.EnumerateArray())
+                    Rows.Add(row);
         }
 
         public List<JsonElement> Rows { get; } = new();
+
         /// <summary>False once this process has sent an action to the lab.</summary>
         public bool IsUnchanged => changesBefore == changes;
         public bool IsRecent => IsUnchanged && Environment.TickCount64 - fetchedAt < MaxAge.TotalMilliseconds;
@@ -150,20 +176,33 @@ public static class Lab
             if (byName == null)
             {
                 var index = new Dictionary<string, JsonElement>(StringComparer.OrdinalIgnoreCase);
-                foreach (var each in Rows) index[each.GetProperty("Name").GetString()] = each;
+                foreach (var each in Rows)
+                    index[each.GetProperty("Name").GetString()] = each;
                 byName = index;
             }
             return byName.TryGetValue(name, out row);
         }
     }
 
-    static Stream Send(HttpMethod method, string path, HttpContent body, CancellationToken cancel, Stream content = null)
+    static Stream Send(
+        HttpMethod method,
+        string path,
+        HttpContent body,
+        CancellationToken cancel,
+        Stream content = null
+    )
     {
-        string api = Environment.GetEnvironmentVariable("HVC_API"), token = Environment.GetEnvironmentVariable("HVC_TOKEN");
+        string api = Environment.GetEnvironmentVariable("HVC_API"),
+            token = Environment.GetEnvironmentVariable("HVC_TOKEN");
         if (string.IsNullOrEmpty(api))
-            throw new LabException("HVC_API is not set. Start PowerShell with `hvc pwsh`.", "NoLab", ErrorCategory.ConnectionError);
+            throw new LabException(
+                "HVC_API is not set. Start PowerShell with `hvc pwsh`.",
+                "NoLab",
+                ErrorCategory.ConnectionError
+            );
         using var request = new HttpRequestMessage(method, api.TrimEnd('/') + "/" + path);
-        if (!string.IsNullOrEmpty(token)) request.Headers.TryAddWithoutValidation("Authorization", "Bearer " + token);
+        if (!string.IsNullOrEmpty(token))
+            request.Headers.TryAddWithoutValidation("Authorization", "Bearer " + token);
         request.Headers.TryAddWithoutValidation("User-Agent", "hvcluster-powershell");
         request.Content = body;
         content ??= new MemoryStream();
@@ -180,7 +219,11 @@ public static class Lab
         catch (Exception error) when (error is HttpRequestException or IOException)
         {
             cancel.ThrowIfCancellationRequested();
-            throw new LabException($"The lab's API at {api} does not reply: {error.Message}", "NoLab", ErrorCategory.ConnectionError);
+            throw new LabException(
+                $"The lab's API at {api} does not reply: {error.Message}",
+                "NoLab",
+                ErrorCategory.ConnectionError
+            );
         }
     }
 
@@ -188,18 +231,26 @@ public static class Lab
     {
         var handler = new SocketsHttpHandler
         {
-            UseProxy = false, UseCookies = false, AllowAutoRedirect = false, ActivityHeadersPropagator = null,
+            UseProxy = false,
+            UseCookies = false,
+            AllowAutoRedirect = false,
+            ActivityHeadersPropagator = null,
             // The server closes a connection that is idle for five seconds, so the client must give it up earlier.
             PooledConnectionIdleTimeout = TimeSpan.FromSeconds(2),
         };
         string ca = Environment.GetEnvironmentVariable("HVC_CA_FILE");
-        if (!string.IsNullOrEmpty(ca)) TrustOnly(handler, ca);
+        if (!string.IsNullOrEmpty(ca))
+            TrustOnly(handler, ca);
         return new HttpMessageInvoker(handler);
     }
 
     static void TrustOnly(SocketsHttpHandler handler, string caFile)
     {
-        var policy = new X509ChainPolicy { TrustMode = X509ChainTrustMode.CustomRootTrust, RevocationMode = X509RevocationMode.NoCheck };
+        var policy = new X509ChainPolicy
+        {
+            TrustMode = X509ChainTrustMode.CustomRootTrust,
+            RevocationMode = X509RevocationMode.NoCheck,
+        };
         policy.CustomTrustStore.ImportFromPemFile(caFile);
         handler.SslOptions.CertificateChainPolicy = policy;
     }
@@ -211,9 +262,16 @@ public static class Lab
     static LabException Refusal(int status, Stream content)
     {
         JsonElement problem;
-        try { problem = JsonDocument.Parse(content).RootElement; }
-        catch (JsonException) { return new LabException($"The lab's API replied with HTTP status {status}.", "LabError"); }
-        string Field(string name) => problem.TryGetProperty(name, out var value) && value.ToString() != "" ? value.ToString() : null;
+        try
+        {
+            problem = JsonDocument.Parse(content).RootElement;
+        }
+        catch (JsonException)
+        {
+            return new LabException($"The lab's API replied with HTTP status {status}.", "LabError");
+        }
+        string Field(string name) =>
+            problem.TryGetProperty(name, out var value) && value.ToString() != "" ? value.ToString() : null;
         var category = status switch
         {
             401 or 403 => ErrorCategory.PermissionDenied,
@@ -224,7 +282,8 @@ public static class Lab
             _ => ErrorCategory.NotSpecified,
         };
         string remedy = Field("remedy") == null ? "" : $" ({Field("remedy")})";
-        if (Field("windows") != null && problem.GetProperty("windows").GetProperty("id").GetString() == "NotEmulated") Gaps.RecordRefusal(Field("detail") + remedy);
+        if (Field("windows") != null && problem.GetProperty("windows").GetProperty("id").GetString() == "NotEmulated")
+            Gaps.RecordRefusal(Field("detail") + remedy);
         return new LabException(Field("detail") + remedy, null, category) { Status = status, Problem = problem };
     }
 }

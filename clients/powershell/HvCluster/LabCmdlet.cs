@@ -43,12 +43,24 @@ public abstract class LabCmdlet : PSCmdlet
     protected override void ProcessRecord()
     {
         foreach (var (name, value) in MyInvocation.BoundParameters)
-            if (value is SwitchParameter { IsPresent: false }) continue;
+            if (value is SwitchParameter { IsPresent: false })
+                continue;
             else if (WhyNotEmulated(name) is string reason)
-                ThrowTerminatingError(Translate(LabException.NotEmulated($"{MyInvocation.MyCommand.Name} -{name}", reason == "" ? null : reason), null));
-            else if (WhyIgnored(name) is string why) Gaps.Record($"{MyInvocation.MyCommand.Name} -{name}", why);
-        if (RemoteProcess.HasOutlivedNode) Gaps.Report("script-outlives-node", Lab.Node);
-        if (HasKnownMachine()) Try(null, Run);
+                ThrowTerminatingError(
+                    Translate(
+                        LabException.NotEmulated(
+                            $"{MyInvocation.MyCommand.Name} -{name}",
+                            reason == "" ? null : reason
+                        ),
+                        null
+                    )
+                );
+            else if (WhyIgnored(name) is string why)
+                Gaps.Record($"{MyInvocation.MyCommand.Name} -{name}", why);
+        if (RemoteProcess.HasOutlivedNode)
+            Gaps.Report("script-outlives-node", Lab.Node);
+        if (HasKnownMachine())
+            Try(null, Run);
     }
 
     /// <summary>Reports each machine that the parameters name and the lab does not have. Returns false if none is left.</summary>
@@ -56,7 +68,11 @@ public abstract class LabCmdlet : PSCmdlet
     {
         UnknownMachines.Clear();
         foreach (string parameter in MachineParameters)
-            if (MyInvocation.BoundParameters.TryGetValue(parameter, out object given) && !AnyIsKnown(Computer.Names(given))) return false;
+            if (
+                MyInvocation.BoundParameters.TryGetValue(parameter, out object given)
+                && !AnyIsKnown(Computer.Names(given))
+            )
+                return false;
         return true;
     }
 
@@ -64,38 +80,63 @@ public abstract class LabCmdlet : PSCmdlet
     {
         foreach (string name in names)
             if (!Computer.IsKnown(name) && UnknownMachines.Add(name))
-                Try(name, () =>
-                {
-                    Get(Lab.Query(MachineProbe, "as_node", name));
-                    UnknownMachines.Remove(name); // an address
-                });
+                Try(
+                    name,
+                    () =>
+                    {
+                        Get(Lab.Query(MachineProbe, "as_node", name));
+                        UnknownMachines.Remove(name); // an address
+                    }
+                );
         return names.Count == 0 || !UnknownMachines.IsSupersetOf(names);
     }
 
     /// <summary>Runs `work`, and reports a LabException as a non-terminating error about `target`.</summary>
     protected void Try(object target, Action work)
     {
-        try { work(); }
-        catch (LabException error) { WriteError(Translate(error, target)); }
-        catch (OperationCanceledException) when (Stopping) { throw new PipelineStoppedException(); }
+        try
+        {
+            work();
+        }
+        catch (LabException error)
+        {
+            WriteError(Translate(error, target));
+        }
+        catch (OperationCanceledException) when (Stopping)
+        {
+            throw new PipelineStoppedException();
+        }
     }
 
     // These hide the methods of Cmdlet, so that every prompt passes through Ask.
     public new bool ShouldProcess(string target) => Ask(() => base.ShouldProcess(target), "-Confirm:$false");
 
-    public new bool ShouldProcess(string target, string action) => Ask(() => base.ShouldProcess(target, action), "-Confirm:$false");
+    public new bool ShouldProcess(string target, string action) =>
+        Ask(() => base.ShouldProcess(target, action), "-Confirm:$false");
 
-    public new bool ShouldContinue(string query, string caption) => Ask(() => base.ShouldContinue(query, caption), "-Force");
+    public new bool ShouldContinue(string query, string caption) =>
+        Ask(() => base.ShouldContinue(query, caption), "-Force");
 
     /// <summary>Returns the answer to a prompt. If nobody can answer, ends the cmdlet with an error that names `parameter`.</summary>
     bool Ask(Func<bool> prompt, string parameter)
     {
-        try { return prompt(); }
+        try
+        {
+            return prompt();
+        }
         catch (Exception error) when (error is NullReferenceException or PSInvalidOperationException)
         {
             // The console host throws the first at the end of its input, and the second with -NonInteractive.
-            string text = $"{MyInvocation.MyCommand.Name} asks for confirmation, but the session is NonInteractive or has no terminal. Add {parameter}.";
-            ThrowTerminatingError(new(new PSInvalidOperationException(text, error), "ConfirmationRequired", ErrorCategory.InvalidOperation, null));
+            string text =
+                $"{MyInvocation.MyCommand.Name} asks for confirmation, but the session is NonInteractive or has no terminal. Add {parameter}.";
+            ThrowTerminatingError(
+                new(
+                    new PSInvalidOperationException(text, error),
+                    "ConfirmationRequired",
+                    ErrorCategory.InvalidOperation,
+                    null
+                )
+            );
             return false;
         }
     }
@@ -109,12 +150,14 @@ public abstract class LabCmdlet : PSCmdlet
     {
         var result = Lab.Post(path, Lab.Body(body), Cancel);
         if (result.ValueKind == JsonValueKind.Object && result.TryGetProperty("warning", out var warning))
-            foreach (string line in warning.ToString().Split('\n', StringSplitOptions.RemoveEmptyEntries)) WriteWarning(line);
+            foreach (string line in warning.ToString().Split('\n', StringSplitOptions.RemoveEmptyEntries))
+                WriteWarning(line);
         return result;
     }
 
     /// <summary>Lists the objects of a type. All inputs of a pipeline share one request, until an action is sent.</summary>
-    protected List<T> All<T>(string view = null) where T : LabObject, new()
+    protected List<T> All<T>(string view = null)
+        where T : LabObject, new()
     {
         view ??= View;
         string path = LabObject.PathOf<T>(view);
@@ -127,16 +170,23 @@ public abstract class LabCmdlet : PSCmdlet
     }
 
     /// <summary>Returns the objects that match `names`, or all for null. A name without wildcards must match.</summary>
-    protected List<T> Match<T>(List<T> objects, System.Collections.IEnumerable names, Func<string, LabException> notFound)
+    protected List<T> Match<T>(
+        List<T> objects,
+        System.Collections.IEnumerable names,
+        Func<string, LabException> notFound
+    )
     {
-        if (names == null) return objects;
+        if (names == null)
+            return objects;
         var found = new List<T>();
         foreach (string name in names)
         {
             var pattern = WildcardPattern.Get(name, WildcardOptions.IgnoreCase);
             var matches = objects.FindAll(each =>
-                name.Equals(each.ToString(), StringComparison.OrdinalIgnoreCase) || pattern.IsMatch(each.ToString()));
-            if (matches.Count == 0 && !WildcardPattern.ContainsWildcardCharacters(name)) WriteError(Translate(notFound(name), name));
+                name.Equals(each.ToString(), StringComparison.OrdinalIgnoreCase) || pattern.IsMatch(each.ToString())
+            );
+            if (matches.Count == 0 && !WildcardPattern.ContainsWildcardCharacters(name))
+                WriteError(Translate(notFound(name), name));
             found.AddRange(matches);
         }
         return found;
@@ -148,7 +198,8 @@ public abstract class LabCmdlet : PSCmdlet
         long start = Environment.TickCount64;
         while (!done())
         {
-            if (Environment.TickCount64 - start >= seconds * 1000) return false;
+            if (Environment.TickCount64 - start >= seconds * 1000)
+                return false;
             Cancel.WaitHandle.WaitOne(100);
             Cancel.ThrowIfCancellationRequested();
         }
@@ -166,7 +217,9 @@ public abstract class NotEmulatedCmdlet : PSCmdlet
     {
         var error = LabException.NotEmulated(MyInvocation.MyCommand.Name, WhyNotEmulated);
         var record = new ErrorRecord(error, error.Id, error.Category, null);
-        if (MyInvocation.MyCommand.Name.StartsWith("Get-") && MyInvocation.BoundParameters.ContainsKey("ErrorAction")) WriteError(record);
-        else ThrowTerminatingError(record);
+        if (MyInvocation.MyCommand.Name.StartsWith("Get-") && MyInvocation.BoundParameters.ContainsKey("ErrorAction"))
+            WriteError(record);
+        else
+            ThrowTerminatingError(record);
     }
 }

@@ -25,7 +25,10 @@ public sealed class MissingProperty : PSPropertyInfo
     /// <summary>Set in a session whose caller has a PlaceholderConverter.</summary>
     internal const string CallerVariable = "HVC_SEND_PLACEHOLDERS";
     static readonly bool CallerConverts = Environment.GetEnvironmentVariable(CallerVariable) != null;
-    static readonly PropertyInfo Hidden = typeof(PSMemberInfo).GetProperty("IsHidden", BindingFlags.NonPublic | BindingFlags.Instance);
+    static readonly PropertyInfo Hidden = typeof(PSMemberInfo).GetProperty(
+        "IsHidden",
+        BindingFlags.NonPublic | BindingFlags.Instance
+    );
     static readonly ConcurrentDictionary<string, bool> Printed = new();
     readonly string owner;
 
@@ -44,13 +47,17 @@ public sealed class MissingProperty : PSPropertyInfo
     /// <summary>Finds the groups "owner" and "name" in a result of Describe. Only texts cross to other processes.</summary>
     internal static readonly Regex Described = PatternOf(Describe("OWNER", "NAME"));
     static readonly Regex Placeholders = PatternOf(
-        Gaps.Sentence(Describe("OWNER", "NAME"), null), Gaps.Sentence(Describe("OWNER", "NAME"), "REASON"));
+        Gaps.Sentence(Describe("OWNER", "NAME"), null),
+        Gaps.Sentence(Describe("OWNER", "NAME"), "REASON")
+    );
 
     /// <summary>Derives a pattern from samples, so that it follows any change of their wording.</summary>
     static Regex PatternOf(params string[] samples)
     {
         string alternatives = string.Join("|", samples.Select(Regex.Escape))
-            .Replace("OWNER", @"(?<owner>\w+)").Replace("NAME", @"(?<name>\w+)").Replace("REASON", "(?<reason>.*)");
+            .Replace("OWNER", @"(?<owner>\w+)")
+            .Replace("NAME", @"(?<name>\w+)")
+            .Replace("REASON", "(?<reason>.*)");
         return new Regex($"^(?:{alternatives})$");
     }
 
@@ -58,10 +65,13 @@ public sealed class MissingProperty : PSPropertyInfo
     {
         get
         {
-            if (Placeholder(owner, Name, Reason) is string placeholder) return placeholder;
+            if (Placeholder(owner, Name, Reason) is string placeholder)
+                return placeholder;
             Gaps.Record(What, Reason);
-            string message = Gaps.Sentence(What, Reason), preference = $"{ScriptBlock.Create("$ErrorActionPreference").InvokeReturnAsIs()}";
-            if (preference == "Stop") throw new MethodException(message); // PowerShell hides other exceptions of a getter
+            string message = Gaps.Sentence(What, Reason),
+                preference = $"{ScriptBlock.Create("$ErrorActionPreference").InvokeReturnAsIs()}";
+            if (preference == "Stop")
+                throw new MethodException(message); // PowerShell hides other exceptions of a getter
             if (preference is not ("SilentlyContinue" or "Ignore") && Printed.TryAdd(message, true))
                 ScriptBlock.Create("$Host.UI.WriteErrorLine($args[0])").Invoke(message);
             return null;
@@ -73,10 +83,12 @@ public sealed class MissingProperty : PSPropertyInfo
     public override string TypeNameOfValue => typeof(object).FullName;
     public override bool IsGettable => true;
     public override bool IsSettable => false;
+
     public override PSMemberInfo Copy() => new MissingProperty(owner, Name, Reason);
 
     /// <summary>Reads a missing property of a .NET class. That fails, unless the object is being sent to another session.</summary>
-    public static object Read(string owner, string name, string reason = null) => Placeholder(owner, name, reason) ?? throw Error(owner, name, reason);
+    public static object Read(string owner, string name, string reason = null) =>
+        Placeholder(owner, name, reason) ?? throw Error(owner, name, reason);
 
     /// <summary>Records a gap, and returns a MethodException. PowerShell turns any other exception of a getter into $null.</summary>
     internal static Exception Error(string owner, string name, string reason)
@@ -92,16 +104,23 @@ public sealed class MissingProperty : PSPropertyInfo
     internal static string Placeholder(string owner, string name, string reason)
     {
         var callers = new StackTrace().GetFrames().Select(frame => frame.GetMethod()?.DeclaringType?.Name).ToList();
-        if (!callers.Contains("InternalSerializer")) return null;
+        if (!callers.Contains("InternalSerializer"))
+            return null;
         string what = Describe(owner, name);
-        if (!callers.Contains("Fragmentor") || !(CallerConverts || Gaps.GoToClient)) Gaps.Record(what, reason);
+        if (!callers.Contains("Fragmentor") || !(CallerConverts || Gaps.GoToClient))
+            Gaps.Record(what, reason);
         return Gaps.Sentence(what, reason);
     }
 
     /// <summary>Returns the property that a placeholder stands for, or null for any other value.</summary>
     internal static MissingProperty FromPlaceholder(string name, object value) =>
         value is string text && Placeholders.Match(text) is { Success: true } found
-            ? new MissingProperty(found.Groups["owner"].Value, name, found.Groups["reason"].Success ? found.Groups["reason"].Value : null) : null;
+            ? new MissingProperty(
+                found.Groups["owner"].Value,
+                name,
+                found.Groups["reason"].Success ? found.Groups["reason"].Value : null
+            )
+            : null;
 }
 
 /// <summary>Replaces the placeholders in each object that a remote session returns.</summary>
@@ -112,7 +131,14 @@ public sealed class PlaceholderConverter : PSTypeConverter
 
     internal static void AddTo(TypeTable types)
     {
-        foreach (string type in new[] { typeof(LabObject).FullName, typeof(PSCustomObject).FullName, "Microsoft.FailoverClusters.PowerShell.ClusterParameter" })
+        foreach (
+            string type in new[]
+            {
+                typeof(LabObject).FullName,
+                typeof(PSCustomObject).FullName,
+                "Microsoft.FailoverClusters.PowerShell.ClusterParameter",
+            }
+        )
             types.AddType(new TypeData($"Deserialized.{type}") { TargetTypeForDeserialization = typeof(Target) });
     }
 
@@ -123,20 +149,32 @@ public sealed class PlaceholderConverter : PSTypeConverter
         var all = source.Properties.ToList();
         var shown = new List<string>();
         foreach (var property in all)
-            if (property is PSProperty or PSNoteProperty && MissingProperty.FromPlaceholder(property.Name, property.Value) is { } missing)
+            if (
+                property is PSProperty or PSNoteProperty
+                && MissingProperty.FromPlaceholder(property.Name, property.Value) is { } missing
+            )
             {
                 source.Properties.Remove(property.Name);
                 source.Properties.Add(missing);
             }
-            else shown.Add(property.Name);
+            else
+                shown.Add(property.Name);
         if (shown.Count < all.Count && all.Exists(each => each is PSProperty))
             // The default view would read the missing properties of a .NET object. Those of a custom object are hidden.
-            source.Members.Add(new PSMemberSet("PSStandardMembers", new[] { new PSPropertySet("DefaultDisplayPropertySet", shown) }), preValidated: true);
+            source.Members.Add(
+                new PSMemberSet("PSStandardMembers", new[] { new PSPropertySet("DefaultDisplayPropertySet", shown) }),
+                preValidated: true
+            );
         return source;
     }
 
     public override bool CanConvertFrom(object source, Type type) => false;
-    public override object ConvertFrom(object source, Type type, IFormatProvider format, bool ignoreCase) => throw new NotSupportedException();
+
+    public override object ConvertFrom(object source, Type type, IFormatProvider format, bool ignoreCase) =>
+        throw new NotSupportedException();
+
     public override bool CanConvertTo(object source, Type type) => false;
-    public override object ConvertTo(object source, Type type, IFormatProvider format, bool ignoreCase) => throw new NotSupportedException();
+
+    public override object ConvertTo(object source, Type type, IFormatProvider format, bool ignoreCase) =>
+        throw new NotSupportedException();
 }

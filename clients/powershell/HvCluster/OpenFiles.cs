@@ -26,19 +26,25 @@ static class OpenFiles
                 Thread.Sleep(Interval);
                 ReportUnavailable();
             }
-        }) { IsBackground = true };
+        })
+        {
+            IsBackground = true,
+        };
         thread.Start();
         return thread;
     }
 
     internal static void ReportUnavailable()
     {
-        if (!Watcher.IsValueCreated || !Directory.Exists(Descriptors)) return;
+        if (!Watcher.IsValueCreated || !Directory.Exists(Descriptors))
+            return;
         foreach (string descriptor in Directory.GetFileSystemEntries(Descriptors))
             try
             {
-                if (new FileInfo(descriptor).LinkTarget is not string local || !WindowsPath.IsOnDrives(local)) continue;
-                if (FileSystems.HasFailed(local)) Gaps.Report("open-file-outlives-storage", WindowsPath.FromLocal(local));
+                if (new FileInfo(descriptor).LinkTarget is not string local || !WindowsPath.IsOnDrives(local))
+                    continue;
+                if (FileSystems.HasFailed(local))
+                    Gaps.Report("open-file-outlives-storage", WindowsPath.FromLocal(local));
             }
             catch (IOException) { } // the file was closed, or the session is ending
     }

@@ -14,8 +14,12 @@ namespace HvCluster;
 /// </summary>
 sealed class RemoteProcess
 {
-    const string LeadVariable = "HVC_LEAD_PROCESS_GROUP", GraceVariable = "HVC_SHUTDOWN_GRACE_FILE";
-    const int SIGKILL = 9, SIGCONT = 18, SIGSTOP = 19, PollMs = 200;
+    const string LeadVariable = "HVC_LEAD_PROCESS_GROUP",
+        GraceVariable = "HVC_SHUTDOWN_GRACE_FILE";
+    const int SIGKILL = 9,
+        SIGCONT = 18,
+        SIGSTOP = 19,
+        PollMs = 200;
     static readonly TimeSpan Grace = TimeSpan.FromSeconds(3);
 
     /// <summary>If this file exists, the session outlives its host until the file's modification time.</summary>
@@ -23,7 +27,8 @@ sealed class RemoteProcess
     readonly string node;
     readonly Process process;
     long? bootedUs;
-    bool frozen, wentDown;
+    bool frozen,
+        wentDown;
 
     public RemoteProcess(string node, ProcessStartInfo start)
     {
@@ -42,10 +47,12 @@ sealed class RemoteProcess
     /// <summary>Makes this process the leader of a new group, if this class started it.</summary>
     public static void LeadProcessGroup()
     {
-        if (Environment.GetEnvironmentVariable(LeadVariable) == null) return;
+        if (Environment.GetEnvironmentVariable(LeadVariable) == null)
+            return;
         Environment.SetEnvironmentVariable(LeadVariable, null);
         // If the parent is killed, this process exits at the end of its input, and must take its programs with it.
-        if (setpgid(0, 0) == 0) AppDomain.CurrentDomain.ProcessExit += (_, _) => kill(-Environment.ProcessId, SIGKILL);
+        if (setpgid(0, 0) == 0)
+            AppDomain.CurrentDomain.ProcessExit += (_, _) => kill(-Environment.ProcessId, SIGKILL);
     }
 
     /// <summary>
@@ -54,16 +61,25 @@ sealed class RemoteProcess
     /// </summary>
     public static void WhileShuttingDown(string node, Action action)
     {
-        string file = node.Equals(Lab.Node, StringComparison.OrdinalIgnoreCase) ? Environment.GetEnvironmentVariable(GraceVariable) : null;
+        string file = node.Equals(Lab.Node, StringComparison.OrdinalIgnoreCase)
+            ? Environment.GetEnvironmentVariable(GraceVariable)
+            : null;
         void Allow(TimeSpan time)
         {
-            if (file == null) return;
+            if (file == null)
+                return;
             using var stream = File.OpenWrite(file);
             File.SetLastWriteTimeUtc(stream.SafeFileHandle, DateTime.UtcNow + time);
         }
         Allow(TimeSpan.FromHours(1));
-        try { action(); }
-        finally { Allow(Grace); }
+        try
+        {
+            action();
+        }
+        finally
+        {
+            Allow(Grace);
+        }
         HasOutlivedNode |= node.Equals(Lab.Node, StringComparison.OrdinalIgnoreCase);
     }
 
@@ -78,22 +94,30 @@ sealed class RemoteProcess
 
     void Watch()
     {
-        do Follow(); while (!process.WaitForExit(PollMs));
+        do Follow();
+        while (!process.WaitForExit(PollMs));
         kill(-process.Id, SIGKILL);
     }
 
     void Follow()
     {
         System.Text.Json.JsonElement power;
-        try { power = Lab.Get($"computers/{Uri.EscapeDataString(node)}/power"); }
-        catch (LabException) { return; } // the API's silence says nothing about the host
+        try
+        {
+            power = Lab.Get($"computers/{Uri.EscapeDataString(node)}/power");
+        }
+        catch (LabException)
+        {
+            return;
+        } // the API's silence says nothing about the host
         string state = power.GetProperty("state").GetString();
         var booted = (long?)LabObject.Convert(power.GetProperty("booted_us"), typeof(long));
         bootedUs ??= booted;
         wentDown |= state == "off" || booted > bootedUs;
         if (wentDown)
         {
-            if (File.GetLastWriteTimeUtc(graceFile) > DateTime.UtcNow) return;
+            if (File.GetLastWriteTimeUtc(graceFile) > DateTime.UtcNow)
+                return;
             WhyEnded = $"The session has ended, because {node} has stopped or restarted.";
             Kill();
         }
@@ -101,6 +125,9 @@ sealed class RemoteProcess
             kill(-process.Id, (frozen = state == "frozen") ? SIGSTOP : SIGCONT);
     }
 
-    [DllImport("libc")] static extern int kill(int pid, int signal);
-    [DllImport("libc")] static extern int setpgid(int pid, int group);
+    [DllImport("libc")]
+    static extern int kill(int pid, int signal);
+
+    [DllImport("libc")]
+    static extern int setpgid(int pid, int group);
 }

@@ -15,7 +15,12 @@ using Builtin = Microsoft.PowerShell.Commands;
 
 namespace HvCluster;
 
-[Cmdlet("Invoke", "Command", DefaultParameterSetName = "InProcess", RemotingCapability = RemotingCapability.OwnedByCommand)]
+[Cmdlet(
+    "Invoke",
+    "Command",
+    DefaultParameterSetName = "InProcess",
+    RemotingCapability = RemotingCapability.OwnedByCommand
+)]
 public class InvokeCommandCommand : Builtin.InvokeCommandCommand, IDisposable
 {
     PSSession[] temporary = Array.Empty<PSSession>();
@@ -27,15 +32,23 @@ public class InvokeCommandCommand : Builtin.InvokeCommandCommand, IDisposable
         if (ParameterSetName is "ComputerName" or "FilePathComputerName")
         {
             Session = temporary = NodeConnection.Open(this, ComputerName ?? new[] { "localhost" });
-            typeof(Cmdlet).GetMethod("SetParameterSetName", BindingFlags.NonPublic | BindingFlags.Instance)
+            typeof(Cmdlet)
+                .GetMethod("SetParameterSetName", BindingFlags.NonPublic | BindingFlags.Instance)
                 .Invoke(this, new object[] { ParameterSetName == "ComputerName" ? "Session" : "FilePathRunspace" });
-            if (!AsJob) temporary.ToList().ForEach(session => NodeConnection.Unlist(this, session));
+            if (!AsJob)
+                temporary.ToList().ForEach(session => NodeConnection.Unlist(this, session));
         }
         else if (Session != null)
-            Session = Session.Where(session => session.Runspace.ConnectionInfo is not NodeConnection node || node.Reach(this) != null).ToArray();
+            Session = Session
+                .Where(session =>
+                    session.Runspace.ConnectionInfo is not NodeConnection node || node.Reach(this) != null
+                )
+                .ToArray();
         nowhere = Session?.Length == 0;
-        if (nowhere) return;
-        if (FilePath == null) base.BeginProcessing();
+        if (nowhere)
+            return;
+        if (FilePath == null)
+            base.BeginProcessing();
         else
         {
             FilePath = GetUnresolvedProviderPathFromPSPath(FilePath);
@@ -45,23 +58,39 @@ public class InvokeCommandCommand : Builtin.InvokeCommandCommand, IDisposable
 
     protected override void ProcessRecord()
     {
-        if (!nowhere) base.ProcessRecord();
+        if (!nowhere)
+            base.ProcessRecord();
     }
 
     protected override void EndProcessing()
     {
-        try { if (!nowhere) base.EndProcessing(); }
-        finally { if (!Stopping) Gaps.Relay(this); }
+        try
+        {
+            if (!nowhere)
+                base.EndProcessing();
+        }
+        finally
+        {
+            if (!Stopping)
+                Gaps.Relay(this);
+        }
     }
 
     void IDisposable.Dispose()
     {
         Dispose();
-        if (!AsJob) foreach (var session in temporary) session.Runspace.Dispose();
+        if (!AsJob)
+            foreach (var session in temporary)
+                session.Runspace.Dispose();
     }
 }
 
-[Cmdlet("New", "PSSession", DefaultParameterSetName = "ComputerName", RemotingCapability = RemotingCapability.OwnedByCommand)]
+[Cmdlet(
+    "New",
+    "PSSession",
+    DefaultParameterSetName = "ComputerName",
+    RemotingCapability = RemotingCapability.OwnedByCommand
+)]
 [OutputType(typeof(PSSession))]
 public class NewPSSessionCommand : Builtin.NewPSSessionCommand
 {
@@ -70,13 +99,17 @@ public class NewPSSessionCommand : Builtin.NewPSSessionCommand
     protected override void ProcessRecord()
     {
         NodeConnection.CheckParameters(this);
-        string[] computers = Session?.Select(session => session.ComputerName).ToArray() ?? ComputerName ?? ["localhost"];
-        if (ParameterSetName is not ("ComputerName" or "Session")) base.ProcessRecord();
-        else foreach (var session in NodeConnection.Open(this, computers))
-        {
-            if (opened < Name?.Length) session.Name = Name[opened++];
-            WriteObject(session);
-        }
+        string[] computers =
+            Session?.Select(session => session.ComputerName).ToArray() ?? ComputerName ?? ["localhost"];
+        if (ParameterSetName is not ("ComputerName" or "Session"))
+            base.ProcessRecord();
+        else
+            foreach (var session in NodeConnection.Open(this, computers))
+            {
+                if (opened < Name?.Length)
+                    session.Name = Name[opened++];
+                WriteObject(session);
+            }
     }
 }
 
@@ -87,9 +120,15 @@ partial class NewPSSessionOptionCommand
         var options = new PSSessionOption();
         foreach (var (name, value) in MyInvocation.BoundParameters)
         {
-            if (typeof(PSSessionOption).GetProperty(name) is not { } property) continue;
+            if (typeof(PSSessionOption).GetProperty(name) is not { } property)
+                continue;
             bool isTimeout = property.PropertyType == typeof(TimeSpan);
-            property.SetValue(options, isTimeout ? TimeSpan.FromMilliseconds((int)value) : LanguagePrimitives.ConvertTo(value, property.PropertyType));
+            property.SetValue(
+                options,
+                isTimeout
+                    ? TimeSpan.FromMilliseconds((int)value)
+                    : LanguagePrimitives.ConvertTo(value, property.PropertyType)
+            );
         }
         WriteObject(options);
     }
@@ -107,14 +146,18 @@ sealed class NodeConnection : RunspaceConnectionInfo
     public override RunspaceConnectionInfo Clone() => (NodeConnection)MemberwiseClone();
 
     public override BaseClientSessionTransportManager CreateClientSessionTransportManager(
-        Guid instanceId, string sessionName, PSRemotingCryptoHelper cryptoHelper) => new NodeTransport(node, instanceId, cryptoHelper);
+        Guid instanceId,
+        string sessionName,
+        PSRemotingCryptoHelper cryptoHelper
+    ) => new NodeTransport(node, instanceId, cryptoHelper);
 
     /// <summary>Refuses the kinds of session that a lab lacks, and records the parameters that a session ignores.</summary>
     public static void CheckParameters(PSCmdlet cmdlet)
     {
         foreach (var (parameter, value) in cmdlet.MyInvocation.BoundParameters)
         {
-            if (value is SwitchParameter { IsPresent: false }) continue;
+            if (value is SwitchParameter { IsPresent: false })
+                continue;
             string what = $"{cmdlet.MyInvocation.MyCommand.Name} -{parameter}";
             string whyRefused = parameter switch
             {
@@ -129,8 +172,10 @@ sealed class NodeConnection : RunspaceConnectionInfo
                 var error = LabException.NotEmulated(what, whyRefused);
                 cmdlet.ThrowTerminatingError(new ErrorRecord(error, error.Id, error.Category, null));
             }
-            else if (parameter is "Credential" or "CertificateThumbprint" or "Authentication") Gaps.Record(what, "a lab has no accounts");
-            else if (parameter is "ConfigurationName" or "ApplicationName" or "Port" or "UseSSL") Gaps.Record(what, "a node has only the default endpoint");
+            else if (parameter is "Credential" or "CertificateThumbprint" or "Authentication")
+                Gaps.Record(what, "a lab has no accounts");
+            else if (parameter is "ConfigurationName" or "ApplicationName" or "Port" or "UseSSL")
+                Gaps.Record(what, "a node has only the default endpoint");
         }
     }
 
@@ -143,25 +188,48 @@ sealed class NodeConnection : RunspaceConnectionInfo
         foreach (string name in computers)
         {
             var connection = new NodeConnection { ComputerName = name };
-            if ((connection.node = connection.Reach(cmdlet)) != null) runspaces.Add(RunspaceFactory.CreateRunspace(connection, cmdlet.Host, types));
+            if ((connection.node = connection.Reach(cmdlet)) != null)
+                runspaces.Add(RunspaceFactory.CreateRunspace(connection, cmdlet.Host, types));
         }
-        System.Threading.Tasks.Task.WhenAll(runspaces.Select(each => System.Threading.Tasks.Task.Run(each.Open))).GetAwaiter().GetResult();
+        System
+            .Threading.Tasks.Task.WhenAll(runspaces.Select(each => System.Threading.Tasks.Task.Run(each.Open)))
+            .GetAwaiter()
+            .GetResult();
         return runspaces.Select(each => PSSession.Create(each, "WinRM", cmdlet)).ToArray();
     }
 
     /// <summary>Removes a session from those that Get-PSSession lists.</summary>
-    public static void Unlist(PSCmdlet cmdlet, PSSession session) => ((RunspaceRepository)typeof(PSCmdlet)
-        .GetProperty("RunspaceRepository", BindingFlags.NonPublic | BindingFlags.Instance).GetValue(cmdlet)).Remove(session);
+    public static void Unlist(PSCmdlet cmdlet, PSSession session) =>
+        (
+            (RunspaceRepository)
+                typeof(PSCmdlet)
+                    .GetProperty("RunspaceRepository", BindingFlags.NonPublic | BindingFlags.Instance)
+                    .GetValue(cmdlet)
+        ).Remove(session);
 
     /// <summary>Returns the node that has this computer name. If it does not respond, reports an error and returns null.</summary>
     public string Reach(PSCmdlet cmdlet)
     {
-        try { return Lab.Get("computers/" + Uri.EscapeDataString(node ?? Computer.Resolve(ComputerName))).GetProperty("name").GetString(); }
+        try
+        {
+            return Lab.Get("computers/" + Uri.EscapeDataString(node ?? Computer.Resolve(ComputerName)))
+                .GetProperty("name")
+                .GetString();
+        }
         catch (LabException error)
         {
-            var failure = new PSRemotingTransportException($"Connecting to remote server {ComputerName} failed with the following "
-                + $"error message : WinRM cannot complete the operation. hvcluster: {error.Message}");
-            cmdlet.WriteError(new ErrorRecord(failure, "WinRMOperationTimeout,PSSessionStateBroken", ErrorCategory.OpenError, ComputerName));
+            var failure = new PSRemotingTransportException(
+                $"Connecting to remote server {ComputerName} failed with the following "
+                    + $"error message : WinRM cannot complete the operation. hvcluster: {error.Message}"
+            );
+            cmdlet.WriteError(
+                new ErrorRecord(
+                    failure,
+                    "WinRMOperationTimeout,PSSessionStateBroken",
+                    ErrorCategory.OpenError,
+                    ComputerName
+                )
+            );
             return null;
         }
     }
@@ -175,7 +243,8 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
     RemoteProcess server;
     volatile bool closing;
 
-    public NodeTransport(string node, Guid runspace, PSRemotingCryptoHelper crypto) : base(runspace, crypto) => this.node = node;
+    public NodeTransport(string node, Guid runspace, PSRemotingCryptoHelper crypto)
+        : base(runspace, crypto) => this.node = node;
 
     public override void CreateAsync()
     {
@@ -184,12 +253,20 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
         new Thread(() =>
         {
             SendOneItem();
-            while (server.Output.ReadLine() is string line) HandleDataReceived(line);
+            while (server.Output.ReadLine() is string line)
+                HandleDataReceived(line);
             SetMessageWriter(new BrokenPipe());
             if (!closing)
-                RaiseErrorHandler(new TransportErrorOccuredEventArgs(
-                    new PSRemotingTransportException(server.WhyEnded), TransportMethodEnum.ReceiveShellOutputEx));
-        }) { IsBackground = true }.Start();
+                RaiseErrorHandler(
+                    new TransportErrorOccuredEventArgs(
+                        new PSRemotingTransportException(server.WhyEnded),
+                        TransportMethodEnum.ReceiveShellOutputEx
+                    )
+                );
+        })
+        {
+            IsBackground = true,
+        }.Start();
     }
 
     /// <summary>A dying process may still accept the request to close, and PowerShell would wait a minute for its reply.</summary>
@@ -213,21 +290,41 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
     protected override void Dispose(bool disposing)
     {
         base.Dispose(disposing);
-        if (disposing) CleanupConnection();
+        if (disposing)
+            CleanupConnection();
     }
 
     ProcessStartInfo StartInfo()
     {
-        string[] wrapper = (Environment.GetEnvironmentVariable("HVC_WRAPPER") ?? "").Split('\n', StringSplitOptions.RemoveEmptyEntries);
-        string[] command = wrapper.Concat(new[] { Environment.ProcessPath, "-NoLogo", "-NoProfile", "-s", "-WorkingDirectory", $"C:/{StartFolder}" }).ToArray();
+        string[] wrapper = (Environment.GetEnvironmentVariable("HVC_WRAPPER") ?? "").Split(
+            '\n',
+            StringSplitOptions.RemoveEmptyEntries
+        );
+        string[] command = wrapper
+            .Concat(
+                new[]
+                {
+                    Environment.ProcessPath,
+                    "-NoLogo",
+                    "-NoProfile",
+                    "-s",
+                    "-WorkingDirectory",
+                    $"C:/{StartFolder}",
+                }
+            )
+            .ToArray();
         var start = new ProcessStartInfo(command[0]) { RedirectStandardInput = true, RedirectStandardOutput = true };
-        foreach (string argument in command[1..]) start.ArgumentList.Add(argument);
+        foreach (string argument in command[1..])
+            start.ArgumentList.Add(argument);
         start.Environment[MissingProperty.CallerVariable] = "1";
         start.Environment[Gaps.Variable] = Gaps.Folder;
-        string here = WindowsPath.Drive(Lab.Node), there = WindowsPath.Drive(node);
+        string here = WindowsPath.Drive(Lab.Node),
+            there = WindowsPath.Drive(node);
         foreach (var (name, value) in start.Environment.ToArray())
-            if (name == "HVC_NODE" || name.Equals("ComputerName", StringComparison.OrdinalIgnoreCase)) start.Environment[name] = node;
-            else if (value == here || value.StartsWith(here + "/", StringComparison.Ordinal)) start.Environment[name] = there + value[here.Length..];
+            if (name == "HVC_NODE" || name.Equals("ComputerName", StringComparison.OrdinalIgnoreCase))
+                start.Environment[name] = node;
+            else if (value == here || value.StartsWith(here + "/", StringComparison.Ordinal))
+                start.Environment[name] = there + value[here.Length..];
         System.IO.Directory.CreateDirectory($"{there}/{StartFolder}");
         return start;
     }

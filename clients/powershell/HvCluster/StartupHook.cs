@@ -10,7 +10,8 @@ static class StartupHook
 {
     public static void Initialize()
     {
-        if (Assembly.GetEntryAssembly()?.GetName().Name == "pwsh") Prepare();
+        if (Assembly.GetEntryAssembly()?.GetName().Name == "pwsh")
+            Prepare();
     }
 
     [MethodImpl(MethodImplOptions.NoInlining)] // other .NET programs cannot load PowerShell's types

@@ -10,13 +10,19 @@ namespace HvCluster.WindowsIO;
 public static partial class Path
 {
     static string ToUnix(string path) =>
-        path != null && WindowsPath.IsRooted(path) ? $"/{path[..2]}{path[2..].Replace('\\', '/')}" : path?.Replace('\\', '/');
+        path != null && WindowsPath.IsRooted(path)
+            ? $"/{path[..2]}{path[2..].Replace('\\', '/')}"
+            : path?.Replace('\\', '/');
 
     static string[] ToUnix(string[] paths) => Array.ConvertAll(paths, ToUnix);
 
-    static string FromUnix(string path) => path?.StartsWith('/') == true && WindowsPath.IsRooted(path[1..])
-        ? path[1..].Replace('/', '\\') + (path.Length == 3 ? @"\" : "") : path;
+    static string FromUnix(string path) =>
+        path?.StartsWith('/') == true && WindowsPath.IsRooted(path[1..])
+            ? path[1..].Replace('/', '\\') + (path.Length == 3 ? @"\" : "")
+            : path;
 
-    public static string GetPathRoot(string path) => path != null && WindowsPath.IsRooted(path)
-        ? Regex.Match(path.Replace('/', '\\'), @"^(.:\\?|\\\\[^\\]*(\\[^\\]*)?)").Value : System.IO.Path.GetPathRoot(path);
+    public static string GetPathRoot(string path) =>
+        path != null && WindowsPath.IsRooted(path)
+            ? Regex.Match(path.Replace('/', '\\'), @"^(.:\\?|\\\\[^\\]*(\\[^\\]*)?)").Value
+            : System.IO.Path.GetPathRoot(path);
 }

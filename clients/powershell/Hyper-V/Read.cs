@@ -20,7 +20,8 @@ partial class GetVMIntegrationService
 
 public abstract class IntegrationCmdlet : VMCmdlet
 {
-    internal static LabException NoService(string name) => Invalid($"No integration component with the name \"{name}\" could be found.");
+    internal static LabException NoService(string name) =>
+        Invalid($"No integration component with the name \"{name}\" could be found.");
 
     protected override void Run()
     {
@@ -29,30 +30,55 @@ public abstract class IntegrationCmdlet : VMCmdlet
             foreach (var machine in Machines)
                 services.AddRange(Match(machine.VMIntegrationService.ToList(), (string[])Bound("Name"), NoService));
         foreach (var service in services.Where(each => ShouldProcess($"{each.Name} of {each.VMName}")))
-            Work(service, () =>
-            {
-                Lab.Patch($"windows/vms/{service.VMId}{ViewOn(service.ComputerName)}", Lab.Body(service.Name, this is EnableVMIntegrationService), Cancel);
-                return Passed(service);
-            });
+            Work(
+                service,
+                () =>
+                {
+                    Lab.Patch(
+                        $"windows/vms/{service.VMId}{ViewOn(service.ComputerName)}",
+                        Lab.Body(service.Name, this is EnableVMIntegrationService),
+                        Cancel
+                    );
+                    return Passed(service);
+                }
+            );
     }
 }
 
 partial class GetVMSwitch
 {
-    protected override void Run() => EachHost(host => WriteObject(
-        Match(Fetch<VMSwitch>("vm-switches", host), Name == null ? null : Items(Name),
-            name => Invalid($"Hyper-V was unable to find a virtual switch with name \"{name}\"."))
-        .Where(each => Like(each.Id, Id) && Like(each.SwitchType, SwitchType)), true));
+    protected override void Run() =>
+        EachHost(host =>
+            WriteObject(
+                Match(
+                        Fetch<VMSwitch>("vm-switches", host),
+                        Name == null ? null : Items(Name),
+                        name => Invalid($"Hyper-V was unable to find a virtual switch with name \"{name}\".")
+                    )
+                    .Where(each => Like(each.Id, Id) && Like(each.SwitchType, SwitchType)),
+                true
+            )
+        );
 }
 
 partial class GetVMReplication
 {
     protected override void Run()
     {
-        bool named = Given != null && !Items(Given).Any(each => each is string name && WildcardPattern.ContainsWildcardCharacters(name));
+        bool named =
+            Given != null
+            && !Items(Given).Any(each => each is string name && WildcardPattern.ContainsWildcardCharacters(name));
         foreach (var machine in Find(Given ?? "*").Where(_ => named))
-            WriteError(Translate(new LabException(
-                $"Replication is not enabled for virtual machine with name {machine.Name}.", "InvalidState", ErrorCategory.InvalidOperation), machine));
+            WriteError(
+                Translate(
+                    new LabException(
+                        $"Replication is not enabled for virtual machine with name {machine.Name}.",
+                        "InvalidState",
+                        ErrorCategory.InvalidOperation
+                    ),
+                    machine
+                )
+            );
     }
 }
 

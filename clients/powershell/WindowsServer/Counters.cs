@@ -30,24 +30,35 @@ partial class GetCounterCommand
             EachHost(List);
             return;
         }
-        if (Counter == null) Gaps.Report("short-list", "The default counters");
+        if (Counter == null)
+            Gaps.Report("short-list", "The default counters");
         for (long taken = 0; Continuous || taken < (MaxSamples ?? 1); taken++)
         {
-            if (taken > 0) WaitUntil(() => false, SampleInterval ?? 1);
+            if (taken > 0)
+                WaitUntil(() => false, SampleInterval ?? 1);
             var samples = new List<PerformanceCounterSample>();
             foreach (string path in Counter ?? Defaults)
                 if (Regex.Match(path, @"^\\\\([^\\]+)(.*)") is { Success: true } remote)
-                    Try(path, () => samples.AddRange(Sample(Computer.Resolve(remote.Groups[1].Value), remote.Groups[2].Value)));
-                else EachHost(host => samples.AddRange(Sample(host, path)));
-            if (samples.Count == 0) return;
-            WriteAs(new[] { new PerformanceCounterSampleSet { CounterSamples = samples.ToArray() } }, "Microsoft.PowerShell.Commands.GetCounter.PerformanceCounterSampleSet");
+                    Try(
+                        path,
+                        () => samples.AddRange(Sample(Computer.Resolve(remote.Groups[1].Value), remote.Groups[2].Value))
+                    );
+                else
+                    EachHost(host => samples.AddRange(Sample(host, path)));
+            if (samples.Count == 0)
+                return;
+            WriteAs(
+                new[] { new PerformanceCounterSampleSet { CounterSamples = samples.ToArray() } },
+                "Microsoft.PowerShell.Commands.GetCounter.PerformanceCounterSampleSet"
+            );
         }
     }
 
     IEnumerable<PerformanceCounterSample> Sample(string host, string path)
     {
         var found = Get(Lab.Query("windows/counters", "as_node", host, "path", path));
-        if (path[path.LastIndexOf('\\')..].Contains('*')) Gaps.Report("short-list", $"The counters {path}");
+        if (path[path.LastIndexOf('\\')..].Contains('*'))
+            Gaps.Report("short-list", $"The counters {path}");
         return found.EnumerateArray().Select(each => LabObject.From<PerformanceCounterSample>(each));
     }
 
@@ -55,7 +66,10 @@ partial class GetCounterCommand
     {
         var found = Fetch<CounterSet>("counter-sets", host).FindAll(each => Like(each.CounterSetName, ListSet));
         if (found.Count == 0)
-            throw LabException.NotEmulated($"The counter set {string.Join(", ", ListSet)}", "add its counters to the lab file as [[windows.counter]]");
+            throw LabException.NotEmulated(
+                $"The counter set {string.Join(", ", ListSet)}",
+                "add its counters to the lab file as [[windows.counter]]"
+            );
         Gaps.Report("short-list", "Performance counters");
         WriteObject(found, true);
     }
