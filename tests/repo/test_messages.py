@@ -24,7 +24,8 @@ METHODS: Final = frozenset(
 SEARCHES: Final = frozenset({"search", "match", "fullmatch", "findall", "finditer"})
 WORDS: Final = re.compile(r"[a-zA-Z]+(?: [a-zA-Z]+)+| [a-z]{2,}")
 CS_MATCH: Final = re.compile(
-    r'"(message|detail|remedy|reason|problem)"\)(\.GetString\(\))?\.(Contains|StartsWith|EndsWith|IndexOf|Split)\('
+    r'"(message|detail|remedy|reason|problem)"\)(\s*\.GetString\(\))?'
+    r"\s*\.(Contains|StartsWith|EndsWith|IndexOf|Split)\("
     r'|Regex\.\w+\([^;]*("(message|detail|remedy|reason|problem)"\)|hvcluster)'
 )
 FOREIGN_TEXT: Final = (
@@ -176,8 +177,9 @@ def test_no_code_matches_our_own_messages() -> None:
 
 def test_no_cmdlet_matches_our_own_messages() -> None:
     files = (ROOT / "clients/powershell").rglob("*.cs")
-    assert [line for file in files for line in file.read_text().splitlines() if CS_MATCH.search(line)] == []
+    assert [file.name for file in files if CS_MATCH.search(file.read_text())] == []
     assert CS_MATCH.search('if (Post(action).GetProperty("message").GetString().EndsWith("already"))')
+    assert CS_MATCH.search('Post(action)\n    .GetProperty("message")\n    .GetString()\n    .EndsWith("already")')
 
 
 WRITER: Final = 'RESET = "it was reset"\nfail(f"the VM booted, but {name} is not in the cluster; add it already")\n'

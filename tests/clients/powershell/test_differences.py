@@ -37,7 +37,7 @@ def test_each_admitted_difference_is_reported_or_says_why_not() -> None:
 def test_code_reports_the_ids_of_the_catalogue() -> None:
     code = text_of(build.SOURCES, "*.cs") + text_of(ROOT / "frontends/api", "*.py")
     assert {name for name in IDS if f'"{name}"' not in code} == set()
-    assert set(re.findall(r'(?:\bReport\(|report_difference\(|@_after\(|_mark\(\w+, )"([^"]*)"', code)) <= IDS
+    assert set(re.findall(r'(?:\bReport\(\s*|report_difference\(|@_after\(|_mark\(\w+, )"([^"]*)"', code)) <= IDS
 
 
 def test_each_difference_is_triggered_by_a_test() -> None:
