@@ -163,11 +163,14 @@ public static class Instances
         instance.TypeNames.Insert(0, wmi ? $"{type}#{Text("__NAMESPACE")}\\{name}" : $"{type}#{space}/{name}");
         if (wmi)
             AddMethods(instance, about.GetProperty("methods").EnumerateArray().Select(each => each.GetString()));
-        instance.TypeNames.Insert(2, type); // last, because PowerShell's own members of this type would keep ours from being added
+        // Add the type last, because PowerShell's own members of this type would keep ours from being added.
+        instance.TypeNames.Insert(2, type);
         return instance;
     }
 
-    /// <summary>Adds the members of the real .NET class that are not emulated, unless a CIM property has the same name.</summary>
+    /// <summary>
+    /// Adds the members of the real .NET class that are not emulated, unless a CIM property has the same name.
+    /// </summary>
     static void AddMissing(PSObject target, string owner, string names)
     {
         foreach (string name in names.Split(' '))

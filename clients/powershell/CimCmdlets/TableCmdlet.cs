@@ -8,8 +8,8 @@ using HvCluster;
 namespace Microsoft.Management.Infrastructure.CimCmdlets;
 
 /// <summary>
-/// A cmdlet that lists the CIM class of its output type, like those that Windows generates from CIM classes. It needs no
-/// code: a parameter filters by the property of the same name, and a piped instance by its disk or network adapter.
+/// A cmdlet that lists the CIM class of its output type, like those that Windows generates from CIM classes. It needs
+/// no code: a parameter filters by the property of the same name, and a piped instance by its disk or network adapter.
 /// </summary>
 public abstract class TableCmdlet : HostCmdlet
 {
@@ -53,7 +53,9 @@ public abstract class TableCmdlet : HostCmdlet
         }
     }
 
-    /// <summary>Keeps the instances whose property matches one of `values`, and reports each exact value that none has.</summary>
+    /// <summary>
+    /// Keeps the instances whose property matches one of `values`, and reports each exact value that none has.
+    /// </summary>
     protected virtual List<PSObject> Filter(List<PSObject> instances, string property, object values)
     {
         foreach (object value in Items(values))

@@ -6,7 +6,9 @@ using HvCluster;
 
 namespace Microsoft.FailoverClusters.PowerShell;
 
-/// <summary>The base of this module's cmdlets: which cluster and objects they act on, and how they report errors.</summary>
+/// <summary>
+/// The base of this module's cmdlets: which cluster and objects they act on, and how they report errors.
+/// </summary>
 public abstract class ClusterCmdlet : LabCmdlet
 {
     string activity;
@@ -120,7 +122,9 @@ public abstract class ClusterCmdlet : LabCmdlet
             throw WrongInput();
     }
 
-    /// <summary>Returns the object that an action applies to: the pipeline input, or the one that -Name specifies.</summary>
+    /// <summary>
+    /// Returns the object that an action applies to: the pipeline input, or the one that -Name specifies.
+    /// </summary>
     protected T Target<T>(string name)
         where T : LabObject, new()
     {
@@ -130,7 +134,9 @@ public abstract class ClusterCmdlet : LabCmdlet
         return One<T>(name ?? throw Invalid("Specify -Name or -InputObject."));
     }
 
-    /// <summary>Returns the shared volume that a resource cmdlet applies to, or null if it applies to another resource.</summary>
+    /// <summary>
+    /// Returns the shared volume that a resource cmdlet applies to, or null if it applies to another resource.
+    /// </summary>
     protected ClusterSharedVolume TargetVolume(string name) =>
         Input switch
         {
@@ -151,7 +157,9 @@ public abstract class ClusterCmdlet : LabCmdlet
     /// <summary>False while the lab has only bare hosts. No node needs to respond.</summary>
     protected bool ClusterExists => Get("computers")[0].GetProperty("cluster").GetString() != "";
 
-    /// <summary>Throws the error of Get-Cluster on bare hosts, for a cmdlet that needs a cluster but no quorum.</summary>
+    /// <summary>
+    /// Throws the error of Get-Cluster on bare hosts, for a cmdlet that needs a cluster but no quorum.
+    /// </summary>
     protected void RequireCluster()
     {
         if (!ClusterExists)
@@ -201,7 +209,9 @@ public abstract class ClusterCmdlet : LabCmdlet
             Gaps.Report("address-outside-network", address);
     }
 
-    /// <summary>Runs an action. Its error begins "An error occurred", followed by `doing` and the target's name.</summary>
+    /// <summary>
+    /// Runs an action. Its error begins "An error occurred", followed by `doing` and the target's name.
+    /// </summary>
     protected void Act(object target, string doing, Action work)
     {
         activity = $"{doing} '{target}'";

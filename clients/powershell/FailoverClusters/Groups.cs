@@ -90,7 +90,9 @@ partial class StartClusterGroupCommand
         );
     }
 
-    /// <summary>The lab's action leaves out the resources that an operator has stopped. A resource brings its providers online.</summary>
+    /// <summary>
+    /// The lab's action leaves out the resources that an operator has stopped. A resource brings its providers online.
+    /// </summary>
     void StartStoppedResources(ClusterGroup group)
     {
         if (group.State != ClusterGroupState.PartialOnline || group.IsCoreGroup)

@@ -75,7 +75,9 @@ public abstract class RedirectionCmdlet : ClusterCmdlet
             "use -RedirectedAccess on a shared volume, or Stop-ClusterResource"
         );
 
-    /// <summary>Returns the shared volume to act on. Throws unless `path` is null, its folder or its volume GUID path.</summary>
+    /// <summary>
+    /// Returns the shared volume to act on. Throws unless `path` is null, its folder or its volume GUID path.
+    /// </summary>
     protected ClusterSharedVolume VolumeAt(string name, string path)
     {
         var volume = TargetVolume(name) ?? throw NoMaintenanceMode(Target<ClusterResource>(name));

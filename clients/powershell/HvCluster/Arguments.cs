@@ -4,7 +4,9 @@ using System.Management.Automation;
 
 namespace HvCluster;
 
-/// <summary>The type of a parameter that is not emulated and whose real type does not exist here. Any value converts to it.</summary>
+/// <summary>
+/// The type of a parameter that is not emulated and whose real type does not exist here. Any value converts to it.
+/// </summary>
 public sealed class Opaque
 {
     public Opaque(object value) { }

@@ -7,7 +7,9 @@ namespace HvCluster;
 /// <summary>Resolves the names by which scripts address a host.</summary>
 public static class Computer
 {
-    /// <summary>Returns the node that `name` means: this node for null, "." or localhost; otherwise the name without its domain.</summary>
+    /// <summary>
+    /// Returns the node that `name` means: this node for null, "." or localhost; otherwise the name without its domain.
+    /// </summary>
     public static string Resolve(string name)
     {
         if (
@@ -19,7 +21,9 @@ public static class Computer
         return name.EndsWith(suffix, StringComparison.OrdinalIgnoreCase) ? name[..^suffix.Length] : name;
     }
 
-    /// <summary>Returns the nodes that an argument means. It may have names, CIM sessions and cluster objects.</summary>
+    /// <summary>
+    /// Returns the nodes that an argument means. It may have names, CIM sessions and cluster objects.
+    /// </summary>
     public static List<string> Names(object given)
     {
         var names = new List<string>();
@@ -34,7 +38,9 @@ public static class Computer
         return names;
     }
 
-    /// <summary>Returns whether `name` is a node or the cluster in the list that the session fetched at its start.</summary>
+    /// <summary>
+    /// Returns whether `name` is a node or the cluster in the list that the session fetched at its start.
+    /// </summary>
     internal static bool IsKnown(string name) =>
         Lab.Last("computers")
             ?.Rows.Exists(computer =>

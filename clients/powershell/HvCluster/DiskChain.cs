@@ -6,8 +6,9 @@ using System.Linq;
 namespace HvCluster;
 
 /// <summary>
-/// A disk file as a host opens it, with the way to its parents ([MS-VHDX] 2.6.2.6.3). `Path` is a full Windows path, or a real one outside
-/// the lab's drives. The methods throw IOException for a file that is missing or damaged, and for a parent with another identity.
+/// A disk file as a host opens it, with the way to its parents ([MS-VHDX] 2.6.2.6.3). `Path` is a full Windows path, or
+/// a real one outside the lab's drives. The methods throw IOException for a file that is missing or damaged, and for a
+/// parent with another identity.
 /// </summary>
 public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
 {
@@ -70,7 +71,9 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         );
     }
 
-    /// <summary>Returns where the parent is, or else where it should be. Returns "" for a disk without a parent.</summary>
+    /// <summary>
+    /// Returns where the parent is, or else where it should be. Returns "" for a disk without a parent.
+    /// </summary>
     public string ParentPath()
     {
         if (Disk.Parent == null)
@@ -82,11 +85,16 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         return recorded.Find(IsParent) ?? recorded.Find(IsDiskFile) ?? (IsParent(beside) ? beside : recorded[^1]);
     }
 
-    /// <summary>Returns the full paths that a differencing disk has for its parent, in the order in which they are tried.</summary>
+    /// <summary>
+    /// Returns the full paths that a differencing disk has for its parent, in the order in which they are tried.
+    /// </summary>
     public List<string> RecordedPaths() =>
         new[] { Disk.Parent.RelativePath, Disk.Parent.AbsolutePath }.Where(path => path != "").Select(Resolve).ToList();
 
-    /// <summary>Returns what a child at `path` records about this disk. Only a child on the same drive or share has a relative path.</summary>
+    /// <summary>
+    /// Returns what a child at `path` records about this disk. Only a child on the same drive or share has a relative
+    /// path.
+    /// </summary>
     public ParentLocator LocatorFor(string path)
     {
         var parent = Split(Path);
@@ -103,7 +111,9 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
     /// <summary>Records `parent` in this differencing disk's file, whatever its identity is.</summary>
     public void SetParent(DiskChain parent) => (Disk with { Parent = parent.LocatorFor(Path) }).Rewrite(Local);
 
-    /// <summary>Makes this differencing disk find its parent at `path`, after either of them was copied or moved.</summary>
+    /// <summary>
+    /// Makes this differencing disk find its parent at `path`, after either of them was copied or moved.
+    /// </summary>
     public void Reconnect(string path)
     {
         var parent = At(path, Host);
@@ -117,7 +127,9 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         && FileSystems.IsAvailable(path, Host)
         && File.Exists(WindowsPath.ToLocal(path, Host));
 
-    /// <summary>Returns the full form of a path in this disk's locator. A relative one cannot leave the drive or share.</summary>
+    /// <summary>
+    /// Returns the full form of a path in this disk's locator. A relative one cannot leave the drive or share.
+    /// </summary>
     string Resolve(string path)
     {
         path = path.Split('\0')[0];
@@ -130,7 +142,9 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         return root == "" ? full : root + full.Replace('/', '\\');
     }
 
-    /// <summary>Splits a full path into its drive or share, which is "" for a real path, and the names below that.</summary>
+    /// <summary>
+    /// Splits a full path into its drive or share, which is "" for a real path, and the names below that.
+    /// </summary>
     static (string Root, string[] Names) Split(string path)
     {
         string[] parts = path.Split('\\', '/');

@@ -10,8 +10,9 @@ using System.Threading;
 namespace HvCluster;
 
 /// <summary>
-/// Reads and writes VHD and VHDX files through a child process, frontends/powershell/disk_files.py, which describes the protocol.
-/// The methods throw IOException for a file that is damaged or cannot be written, and LabException if the process fails.
+/// Reads and writes VHD and VHDX files through a child process, frontends/powershell/disk_files.py, which describes the
+/// protocol. The methods throw IOException for a file that is damaged or cannot be written, and LabException if the
+/// process fails.
 /// </summary>
 static class DiskFiles
 {
@@ -27,7 +28,9 @@ static class DiskFiles
         Environment.GetEnvironmentVariable("HVC_DISK_FILES")?.Split('\n')
         ?? ["hvc", "--module", "frontends.powershell.disk_files"];
 
-    /// <summary>A process that waits for the next request, or null. It ends with this one, when its input closes.</summary>
+    /// <summary>
+    /// A process that waits for the next request, or null. It ends with this one, when its input closes.
+    /// </summary>
     static Process idle;
 
     /// <summary>Performs a request that returns nothing.</summary>

@@ -3,7 +3,9 @@ using System.Management.Automation;
 
 namespace HvCluster;
 
-/// <summary>The base of the commands for tests. Their errors are terminating, or a test would pass without its fault.</summary>
+/// <summary>
+/// The base of the commands for tests. Their errors are terminating, or a test would pass without its fault.
+/// </summary>
 public abstract class FaultCmdlet : LabCmdlet
 {
     protected const double DefaultTimeoutSeconds = 60;

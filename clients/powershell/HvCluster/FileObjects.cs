@@ -6,7 +6,9 @@ using System.Runtime.CompilerServices;
 
 namespace HvCluster;
 
-/// <summary>Makes FileInfo, DirectoryInfo and PathInfo accept and show Windows paths, through the type data of a runspace.</summary>
+/// <summary>
+/// Makes FileInfo, DirectoryInfo and PathInfo accept and show Windows paths, through the type data of a runspace.
+/// </summary>
 public sealed class FileObjects : PSTypeConverter
 {
     static readonly ConditionalWeakTable<TypeTable, object> Extended = new();
@@ -19,7 +21,9 @@ public sealed class FileObjects : PSTypeConverter
         (typeof(PathInfo), "ProviderPath"),
     ];
 
-    /// <summary>Compress-Archive is a script that joins and compares paths with the separator of Linux, so it needs real paths.</summary>
+    /// <summary>
+    /// Compress-Archive is a script that joins and compares paths with the separator of Linux, so it needs real paths.
+    /// </summary>
     static bool IsInArchiveModule =>
         Gaps.Hidden(Runspace.DefaultRunspace, "ExecutionContext", "EngineSessionState", "Module")
             is PSModuleInfo { Name: "Microsoft.PowerShell.Archive" };
@@ -75,7 +79,9 @@ public sealed class FileObjects : PSTypeConverter
         return local;
     }
 
-    /// <summary>An unavailable path is not translated, because the object's methods would then reach its file.</summary>
+    /// <summary>
+    /// An unavailable path is not translated, because the object's methods would then reach its file.
+    /// </summary>
     public override bool CanConvertFrom(object source, Type type) =>
         source is string path && WindowsPath.IsRooted(path) && FileSystems.IsAvailable(path);
 

@@ -9,8 +9,9 @@ using System.Threading;
 namespace HvCluster;
 
 /// <summary>
-/// Decides whether a path can be used now. Every path belongs to a host's drive, which the API's `computers` list, or to one of the
-/// volumes and shares of its `file-systems`. A session's own drives always work, because a script outlives its node.
+/// Decides whether a path can be used now. Every path belongs to a host's drive, which the API's `computers` list, or
+/// to one of the volumes and shares of its `file-systems`. A session's own drives always work, because a script
+/// outlives its node.
 /// </summary>
 public static class FileSystems
 {
@@ -19,7 +20,9 @@ public static class FileSystems
         NotReady = "The device is not ready";
     const int MaxPauseMs = 20_000;
 
-    /// <summary>When a wait for each paused volume was last given up, so that one command does not wait again and again.</summary>
+    /// <summary>
+    /// When a wait for each paused volume was last given up, so that one command does not wait again and again.
+    /// </summary>
     static readonly ConcurrentDictionary<string, long> GaveUpAt = new();
 
     static string Text(JsonElement row, string field) => row.GetProperty(field).GetString();
@@ -47,7 +50,9 @@ public static class FileSystems
 
     static DirectoryNotFoundException AsIOError(LabException missing) => new(missing.Message, missing);
 
-    /// <summary>Returns the real folder of a host's drive. Throws IOException if there is no such host or drive.</summary>
+    /// <summary>
+    /// Returns the real folder of a host's drive. Throws IOException if there is no such host or drive.
+    /// </summary>
     internal static string DriveOf(string host, string letter)
     {
         if (letter == "C" && host.Equals(Lab.Node, AnyCase))
@@ -75,7 +80,10 @@ public static class FileSystems
         }
     }
 
-    /// <summary>Throws IOException unless `node` can use a real path on the lab's drives, and brings a volume's files up to date.</summary>
+    /// <summary>
+    /// Throws IOException unless `node` can use a real path on the lab's drives, and brings a volume's files up to
+    /// date.
+    /// </summary>
     internal static void Require(string local, string node, bool needsSpace = false)
     {
         var (host, path) = WindowsPath.Locate(local);
@@ -119,7 +127,10 @@ public static class FileSystems
         return true;
     }
 
-    /// <summary>Returns whether the host, volume or share of a real path is down. Unlike `Require`, this neither waits nor changes files.</summary>
+    /// <summary>
+    /// Returns whether the host, volume or share of a real path is down. Unlike `Require`, this neither waits nor
+    /// changes files.
+    /// </summary>
     internal static bool HasFailed(string local)
     {
         var (host, path) = WindowsPath.Locate(local);
@@ -157,8 +168,9 @@ public static class FileSystems
         }
         catch (LabException) when (host.Equals(Lab.Node, AnyCase))
         {
+            // the script has outlived its node
             return;
-        } // the script has outlived its node
+        }
         foreach (var drive in drives)
             if (
                 path.StartsWith(Text(drive, "DeviceID"))

@@ -35,7 +35,9 @@ public static class Gaps
     /// <summary>Whether this process serves a PSRP client.</summary>
     internal static bool GoToClient { get; private set; }
 
-    /// <summary>Reports that the script has met a difference of differences.toml. `subject` names the object concerned.</summary>
+    /// <summary>
+    /// Reports that the script has met a difference of differences.toml. `subject` names the object concerned.
+    /// </summary>
     public static void Report(string difference, string subject)
     {
         string line = Line(difference, subject);
@@ -57,13 +59,17 @@ public static class Gaps
     public static bool IsMarked(JsonElement row, string property, out JsonElement mark) =>
         row.TryGetProperty("differs", out mark) && mark.TryGetProperty(property, out mark);
 
-    /// <summary>Whether one of our cmdlets is running. What it reads for its own use, the script does not see.</summary>
+    /// <summary>
+    /// Whether one of our cmdlets is running. What it reads for its own use, the script does not see.
+    /// </summary>
     public static bool IsInCmdlet =>
         Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command")
             is LabCmdlet
                 and not WaitHvcConditionCommand; // that one runs a block of the script
 
-    /// <summary>Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".</summary>
+    /// <summary>
+    /// Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".
+    /// </summary>
     internal static void Record(string what, string reason = null)
     {
         Save(what, reason);
@@ -129,7 +135,9 @@ public static class Gaps
         return gaps.Distinct().Order(StringComparer.OrdinalIgnoreCase).ToList();
     }
 
-    /// <summary>Follows a chain of properties that PowerShell does not make public. Returns null if one is null.</summary>
+    /// <summary>
+    /// Follows a chain of properties that PowerShell does not make public. Returns null if one is null.
+    /// </summary>
     internal static object Hidden(object source, params string[] names)
     {
         foreach (string name in names)
@@ -163,8 +171,8 @@ public static class Gaps
     }
 
     /// <summary>
-    /// Writes a warning for a PSRP client, or if `always`, for a script that redirects warnings. Other warnings would go
-    /// to standard output, where they would corrupt the script's JSON or CSV.
+    /// Writes a warning for a PSRP client, or if `always`, for a script that redirects warnings. Other warnings would
+    /// go to standard output, where they would corrupt the script's JSON or CSV.
     /// </summary>
     static void Warn(string text, bool always)
     {

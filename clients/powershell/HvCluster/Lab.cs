@@ -52,7 +52,9 @@ public static class Lab
     /// <summary>The node that this session runs on.</summary>
     public static string Node => Environment.GetEnvironmentVariable("HVC_NODE");
 
-    /// <summary>Sends a first request while PowerShell starts, because .NET needs 50 ms to load its HTTP and JSON code.</summary>
+    /// <summary>
+    /// Sends a first request while PowerShell starts, because .NET needs 50 ms to load its HTTP and JSON code.
+    /// </summary>
     internal static void ConnectInBackground() =>
         new Thread(() =>
         {
@@ -78,7 +80,9 @@ public static class Lab
         }
     }
 
-    /// <summary>Returns `path` with query parameters, given as name, value, name, value. Null values are left out.</summary>
+    /// <summary>
+    /// Returns `path` with query parameters, given as name, value, name, value. Null values are left out.
+    /// </summary>
     public static string Query(string path, params object[] pairs)
     {
         for (int i = 0; i < pairs.Length; i += 2)

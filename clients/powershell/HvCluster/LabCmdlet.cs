@@ -17,13 +17,19 @@ public abstract class LabCmdlet : PSCmdlet
     /// <summary>The query string that selects whose view of the lab this cmdlet reads.</summary>
     protected virtual string View => Lab.Query("", "as_node", Lab.Node);
 
-    /// <summary>Returns why a parameter is refused, which may be "", or null if it is not. Generated from the table.</summary>
+    /// <summary>
+    /// Returns why a parameter is refused, which may be "", or null if it is not. Generated from the table.
+    /// </summary>
     protected virtual string WhyNotEmulated(string parameter) => null;
 
-    /// <summary>Returns why a parameter is accepted without having its effect, or null. Generated from the table.</summary>
+    /// <summary>
+    /// Returns why a parameter is accepted without having its effect, or null. Generated from the table.
+    /// </summary>
     protected virtual string WhyIgnored(string parameter) => null;
 
-    /// <summary>The parameters that name the machine or cluster on which the cmdlet runs. Generated from the table.</summary>
+    /// <summary>
+    /// The parameters that name the machine or cluster on which the cmdlet runs. Generated from the table.
+    /// </summary>
     protected virtual string[] MachineParameters => Array.Empty<string>();
 
     /// <summary>The API path whose error this cmdlet reports for a machine that does not exist.</summary>
@@ -32,7 +38,9 @@ public abstract class LabCmdlet : PSCmdlet
     /// <summary>The machines that were reported as unknown for the current input.</summary>
     protected readonly HashSet<string> UnknownMachines = new();
 
-    /// <summary>Returns the record for an error. A module overrides this to use its own exception type and ids.</summary>
+    /// <summary>
+    /// Returns the record for an error. A module overrides this to use its own exception type and ids.
+    /// </summary>
     protected virtual ErrorRecord Translate(LabException error, object target) =>
         new(error, error.Id ?? error.Category.ToString(), error.Category, target);
 
@@ -63,7 +71,9 @@ public abstract class LabCmdlet : PSCmdlet
             Try(null, Run);
     }
 
-    /// <summary>Reports each machine that the parameters name and the lab does not have. Returns false if none is left.</summary>
+    /// <summary>
+    /// Reports each machine that the parameters name and the lab does not have. Returns false if none is left.
+    /// </summary>
     bool HasKnownMachine()
     {
         UnknownMachines.Clear();
@@ -117,7 +127,9 @@ public abstract class LabCmdlet : PSCmdlet
     public new bool ShouldContinue(string query, string caption) =>
         Ask(() => base.ShouldContinue(query, caption), "-Force");
 
-    /// <summary>Returns the answer to a prompt. If nobody can answer, ends the cmdlet with an error that names `parameter`.</summary>
+    /// <summary>
+    /// Returns the answer to a prompt. If nobody can answer, ends the cmdlet with an error that names `parameter`.
+    /// </summary>
     bool Ask(Func<bool> prompt, string parameter)
     {
         try
@@ -155,7 +167,9 @@ public abstract class LabCmdlet : PSCmdlet
         return result;
     }
 
-    /// <summary>Lists the objects of a type. All inputs of a pipeline share one request, until an action is sent.</summary>
+    /// <summary>
+    /// Lists the objects of a type. All inputs of a pipeline share one request, until an action is sent.
+    /// </summary>
     protected List<T> All<T>(string view = null)
         where T : LabObject, new()
     {
@@ -207,8 +221,12 @@ public abstract class LabCmdlet : PSCmdlet
     }
 }
 
-/// <summary>A command of Windows Server that hvcluster does not emulate. It has its real signature, and fails.</summary>
-/// <remarks>-ErrorAction can silence a Get command, as scripts do to test for a feature, but not a command that acts.</remarks>
+/// <summary>
+/// A command of Windows Server that hvcluster does not emulate. It has its real signature, and fails.
+/// </summary>
+/// <remarks>
+/// -ErrorAction can silence a Get command, as scripts do to test for a feature, but not a command that acts.
+/// </remarks>
 public abstract class NotEmulatedCmdlet : PSCmdlet
 {
     protected abstract string WhyNotEmulated { get; }

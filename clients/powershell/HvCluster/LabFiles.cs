@@ -13,15 +13,19 @@ namespace HvCluster;
 /// Keeps the folders of the shared volumes and the files of the VMs in the drives, as the API's `files` lists them.
 ///
 /// The array stores the data of each virtual disk. Its file here has the same format and size, and gets the data when a
-/// script copies or reads it. Each listed file is noted in a folder. Once the lab no longer lists it, any session removes it
-/// if it only stood for something on the array. No other file is deleted for that reason, because forced quorum makes a cluster forget.
+/// script copies or reads it. Each listed file is noted in a folder. Once the lab no longer lists it, any session
+/// removes it if it only stood for something on the array. No other file is deleted for that reason, because forced
+/// quorum makes a cluster forget.
 ///
-/// A disk file on a host's drive or a share is an ordinary file until a VM boots from it. It is then *external*: the array keeps its
-/// data on a LUN of its own, so that the guest can use it, and gives it back when the VM lets go of it. Reading it needs no cluster.
+/// A disk file on a host's drive or a share is an ordinary file until a VM boots from it. It is then *external*: the
+/// array keeps its data on a LUN of its own, so that the guest can use it, and gives it back when the VM lets go of it.
+/// Reading it needs no cluster.
 /// </summary>
 public static class LabFiles
 {
-    /// <summary>A file or folder. `Kind` is volume, configuration, disk (stored on the array) or attached (an ordinary file).</summary>
+    /// <summary>
+    /// A file or folder. `Kind` is volume, configuration, disk (stored on the array) or attached (an ordinary file).
+    /// </summary>
     public sealed record Entry(string Local, JsonElement Row)
     {
         public string this[string field] => Row.GetProperty(field).ToString();
@@ -29,7 +33,9 @@ public static class LabFiles
         public bool InUse => Row.GetProperty("InUse").GetBoolean();
         public bool IsExternal => Kind == "disk" && Row.GetProperty("external").GetBoolean();
 
-        /// <summary>Whether a drive has this path, and its VM cannot start until the array stores a disk there.</summary>
+        /// <summary>
+        /// Whether a drive has this path, and its VM cannot start until the array stores a disk there.
+        /// </summary>
         public bool IsMissing => Kind == "attached" && Row.GetProperty("missing").GetBoolean();
     }
 
@@ -41,7 +47,9 @@ public static class LabFiles
     /// <summary>What the lab had at the last update.</summary>
     public static IEnumerable<Entry> Entries => listed;
 
-    /// <summary>Returns whether the folder of a shared volume has at least 1 MiB in files that are not virtual disks.</summary>
+    /// <summary>
+    /// Returns whether the folder of a shared volume has at least 1 MiB in files that are not virtual disks.
+    /// </summary>
     internal static bool HasUncountedFiles(string volume)
     {
         try
@@ -57,8 +65,9 @@ public static class LabFiles
         }
         catch (IOException)
         {
+            // no session has used the volume
             return false;
-        } // no session has used the volume
+        }
     }
 
     static string Notes => Path.Join(WindowsPath.Root, ".lab-files");
@@ -66,13 +75,20 @@ public static class LabFiles
     static string NoteOf(string local) =>
         Path.Join(Notes, Convert.ToHexString(SHA256.HashData(Encoding.UTF8.GetBytes(local))));
 
-    /// <summary>Returns the file whose existence says that this class has created a configuration file, and not a user.</summary>
+    /// <summary>
+    /// Returns the file whose existence says that this class has created a configuration file, and not a user.
+    /// </summary>
     static string GeneratedMark(string local) => NoteOf(local) + ".generated";
 
-    /// <summary>Returns the file that has the `Stamp` of an external disk's file from when the lab stopped listing that disk.</summary>
+    /// <summary>
+    /// Returns the file that has the `Stamp` of an external disk's file from when the lab stopped listing that disk.
+    /// </summary>
     static string OutdatedMark(string local) => NoteOf(local) + ".outdated";
 
-    /// <summary>Returns the file that describes the original of a disk on the array. The array keeps no ids, and the disk's children need them.</summary>
+    /// <summary>
+    /// Returns the file that describes the original of a disk on the array. The array keeps no ids, and the disk's
+    /// children need them.
+    /// </summary>
     static string DescriptionNote(string id) => Path.Join(Notes, $"{id}.disk");
 
     static VirtualDisk Remembered(string id)
@@ -87,7 +103,10 @@ public static class LabFiles
         }
     }
 
-    /// <summary>Notes the ids and the block and sector sizes that the file of a disk on the array has from now on, wherever the disk moves.</summary>
+    /// <summary>
+    /// Notes the ids and the block and sector sizes that the file of a disk on the array has from now on, wherever the
+    /// disk moves.
+    /// </summary>
     public static void Remember(Entry disk, VirtualDisk description)
     {
         string part = Path.Join(Notes, $"{Guid.NewGuid()}.part");
@@ -95,7 +114,9 @@ public static class LabFiles
         File.Move(part, DescriptionNote(disk["Id"]), overwrite: true);
     }
 
-    /// <summary>Notes that a guest writes to a disk on the array. Under a checkpoint, Hyper-V would write to another file.</summary>
+    /// <summary>
+    /// Notes that a guest writes to a disk on the array. Under a checkpoint, Hyper-V would write to another file.
+    /// </summary>
     public static void MarkWritten(Entry disk)
     {
         if (
@@ -149,7 +170,9 @@ public static class LabFiles
         }
     }
 
-    /// <summary>Brings the files up to date if `node` can reach the cluster, which its own drives and the shares do not need.</summary>
+    /// <summary>
+    /// Brings the files up to date if `node` can reach the cluster, which its own drives and the shares do not need.
+    /// </summary>
     public static bool TryUpdate(string node)
     {
         try
@@ -163,7 +186,9 @@ public static class LabFiles
         return true;
     }
 
-    /// <summary>Returns the real path of a row, or null if it is on a host or drive that the lab does not have.</summary>
+    /// <summary>
+    /// Returns the real path of a row, or null if it is on a host or drive that the lab does not have.
+    /// </summary>
     static string LocalOf(JsonElement row, string node)
     {
         string path = row.GetProperty("Path").GetString(),
@@ -209,7 +234,10 @@ public static class LabFiles
                 if (File.ReadAllText(note).Split('\n') is [var folder, var id] && id == volume["Id"])
                     Directory.Move(Path.Join(WindowsPath.Root, folder), volume.Local);
             }
-            catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException) { } // another session was faster
+            catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException)
+            {
+                // another session was faster
+            }
     }
 
     static void Remove(string note)
@@ -234,10 +262,16 @@ public static class LabFiles
             File.Delete(GeneratedMark(local));
             File.Delete(note);
         }
-        catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException) { } // another session was faster
+        catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException)
+        {
+            // another session was faster
+        }
     }
 
-    /// <summary>Returns whether a file is on the array's storage, and still is what this class wrote for a disk or a configuration.</summary>
+    /// <summary>
+    /// Returns whether a file is on the array's storage, and still is what this class wrote for a disk or a
+    /// configuration.
+    /// </summary>
     static bool IsPlaceholder(string local, string id, string text)
     {
         if (VolumeOf(local) == null)
@@ -247,7 +281,9 @@ public static class LabFiles
         return File.Exists(GeneratedMark(local)) && File.ReadAllText(local) == text;
     }
 
-    /// <summary>Deletes a file that a cmdlet has just moved or removed, unless the lab still has it. Throws as `Update` does.</summary>
+    /// <summary>
+    /// Deletes a file that a cmdlet has just moved or removed, unless the lab still has it. Throws as `Update` does.
+    /// </summary>
     public static void DeleteIfUnlisted(Entry file, string node)
     {
         Update(node);
@@ -257,7 +293,10 @@ public static class LabFiles
         File.Delete(OutdatedMark(file.Local));
     }
 
-    /// <summary>Returns the Windows path of the shared volume or LUN that has a real path, or null for a host's drive or a share.</summary>
+    /// <summary>
+    /// Returns the Windows path of the shared volume or LUN that has a real path, or null for a host's drive or a
+    /// share.
+    /// </summary>
     static string VolumeOf(string local)
     {
         string path = WindowsPath.FromLocal(WindowsPath.Canonical(local));
@@ -268,7 +307,10 @@ public static class LabFiles
         return parts == 0 ? null : string.Join('\\', path.Split('\\').Take(parts));
     }
 
-    /// <summary>Describes a disk on the array. If it has no `DescriptionNote`, its ids follow from the id that the cluster gave it.</summary>
+    /// <summary>
+    /// Describes a disk on the array. If it has no `DescriptionNote`, its ids follow from the id that the cluster gave
+    /// it.
+    /// </summary>
     static VirtualDisk DiskOf(Entry disk)
     {
         if (disk.IsExternal && VirtualDisk.TryRead(disk.Local) is { } own)
@@ -304,8 +346,9 @@ public static class LabFiles
     }
 
     /// <summary>
-    /// Returns the current entries at or below a real path. Throws IOException if it has disks that the cluster cannot list now.
-    /// With `onlyReads`, external disks of that kind are left out instead, because `Fill` finds their data without the cluster.
+    /// Returns the current entries at or below a real path. Throws IOException if it has disks that the cluster cannot
+    /// list now. With `onlyReads`, external disks of that kind are left out instead, because `Fill` finds their data
+    /// without the cluster.
     /// </summary>
     static List<Entry> Below(string local, string node = null, bool onlyReads = false)
     {
@@ -327,7 +370,9 @@ public static class LabFiles
         return isListed ? entries.Values.Where(entry => IsBelow(entry, local)).ToList() : [];
     }
 
-    /// <summary>Returns whether a file was an external disk when the lab last listed it, and has not been replaced since.</summary>
+    /// <summary>
+    /// Returns whether a file was an external disk when the lab last listed it, and has not been replaced since.
+    /// </summary>
     static bool WasExternal(string local)
     {
         if (
@@ -342,7 +387,10 @@ public static class LabFiles
             || (File.Exists(OutdatedMark(local)) && File.ReadAllText(OutdatedMark(local)) == Stamp(local));
     }
 
-    /// <summary>Throws IOException if the array has the data of an unlisted file. A change to the file would be lost when the cluster finds that data.</summary>
+    /// <summary>
+    /// Throws IOException if the array has the data of an unlisted file. A change to the file would be lost when the
+    /// cluster finds that data.
+    /// </summary>
     static void RequireNotOnArray(string local)
     {
         using var data = OpenOnArray(local);
@@ -354,7 +402,10 @@ public static class LabFiles
         );
     }
 
-    /// <summary>Returns the size and extents of an external disk from its LUN, or null if no LUN has it. Throws IOException if that is unknown.</summary>
+    /// <summary>
+    /// Returns the size and extents of an external disk from its LUN, or null if no LUN has it. Throws IOException if
+    /// that is unknown.
+    /// </summary>
     static BinaryReader OpenOnArray(string local)
     {
         try
@@ -379,11 +430,16 @@ public static class LabFiles
     static bool IsBelow(Entry entry, string local) =>
         (entry.Local + "/").StartsWith(WindowsPath.Canonical(local) + "/", StringComparison.OrdinalIgnoreCase);
 
-    /// <summary>Returns what the lab knows now about the file at a real path, or null. Throws as `Below` does.</summary>
+    /// <summary>
+    /// Returns what the lab knows now about the file at a real path, or null. Throws as `Below` does.
+    /// </summary>
     public static Entry Current(string local, string node = null, bool onlyReads = false) =>
         Directory.Exists(local) ? null : Below(local, node, onlyReads).FirstOrDefault();
 
-    /// <summary>Returns the array's disks at or below a real path that is about to be changed. Throws if anything there is in use.</summary>
+    /// <summary>
+    /// Returns the array's disks at or below a real path that is about to be changed. Throws if anything there is in
+    /// use.
+    /// </summary>
     static List<Entry> UnusedDisks(string local)
     {
         var found = Below(local);
@@ -394,7 +450,10 @@ public static class LabFiles
         return found.FindAll(entry => entry.Kind == "disk");
     }
 
-    /// <summary>Returns the real path of a file, folder or pattern that is about to be read, and gives the disks there their data.</summary>
+    /// <summary>
+    /// Returns the real path of a file, folder or pattern that is about to be read, and gives the disks there their
+    /// data.
+    /// </summary>
     public static string ForReading(string path)
     {
         string local = WindowsPath.ToLocal(path);
@@ -411,7 +470,10 @@ public static class LabFiles
         return local;
     }
 
-    /// <summary>Returns the real path of a file that is about to be written. Throws for an invalid name, a file in use, a disk or a full volume.</summary>
+    /// <summary>
+    /// Returns the real path of a file that is about to be written. Throws for an invalid name, a file in use, a disk
+    /// or a full volume.
+    /// </summary>
     public static string ForWriting(string path)
     {
         string local = WindowsPath.ToLocal(path);
@@ -430,7 +492,9 @@ public static class LabFiles
     /// <summary>Does the same as `ForWriting`, for a command that only adds to the end of the file.</summary>
     public static string ForAppending(string path) => RoleFiles.WillWrite(ForWriting(path), isAppend: () => true);
 
-    /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
+    /// <summary>
+    /// Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.
+    /// </summary>
     public static void Relocate(string local, string target, Action change)
     {
         if (target == null)
@@ -457,7 +521,9 @@ public static class LabFiles
         );
     }
 
-    /// <summary>Moves a file or folder. A disk that stays on its volume is renamed, and any other passes through its file.</summary>
+    /// <summary>
+    /// Moves a file or folder. A disk that stays on its volume is renamed, and any other passes through its file.
+    /// </summary>
     static void Move(string local, string target, Action change)
     {
         string NewPlace(Entry disk) =>
@@ -491,7 +557,8 @@ public static class LabFiles
         }
         catch (LabException error)
         {
-            // Without a clear refusal, the disk may be gone from the array, and its moved file has the only copy of the data.
+            // Without a clear refusal, the disk may be gone from the array, and its moved file has the only copy of the
+            // data.
             bool isRefused = error.Status is >= 400 and < 500;
             foreach (var disk in pending.Where(disk => isRefused || IsRename(disk)))
             {
@@ -515,7 +582,8 @@ public static class LabFiles
         change();
         if (File.Exists(local))
             return;
-        // Only `change` knows about -Force and -WhatIf. It is undone, because the old disk must go first, which the cluster may refuse.
+        // Only `change` knows about -Force and -WhatIf. It is undone, because the old disk must go first, which the
+        // cluster may refuse.
         File.Move(replaced.Local, local);
         DiskOf(replaced).Write(replaced.Local);
         if (replaced["fills_lun"] == "True")
@@ -531,7 +599,9 @@ public static class LabFiles
     /// <summary>Deletes the file at a real path, if there is one, and its disk on the array.</summary>
     public static void Delete(string local) => Relocate(local, null, () => File.Delete(local));
 
-    /// <summary>Writes disks of one VM to files, with their data of one moment or of a checkpoint. Throws LabException.</summary>
+    /// <summary>
+    /// Writes disks of one VM to files, with their data of one moment or of a checkpoint. Throws LabException.
+    /// </summary>
     public static void Download(List<(Entry Disk, string Target)> copies, Guid? checkpoint = null)
     {
         string route = DataRoute(copies.Select(copy => copy.Disk).ToArray());
@@ -540,7 +610,10 @@ public static class LabFiles
             DiskOf(disk).Write(target, ReadDisk(extents).Concat(ZerosOverParents(disk.Local)));
     }
 
-    /// <summary>Yields zeros wherever a file's parents have data. The array leaves out zeros, so what a guest has erased would otherwise return.</summary>
+    /// <summary>
+    /// Yields zeros wherever a file's parents have data. The array leaves out zeros, so what a guest has erased would
+    /// otherwise return.
+    /// </summary>
     static IEnumerable<(long, byte[])> ZerosOverParents(string local)
     {
         if (VirtualDisk.TryRead(local) is not { Parent: not null } disk)
@@ -565,7 +638,9 @@ public static class LabFiles
             yield return (offset, new byte[Math.Min(data.Length, disk.Size - offset)]);
     }
 
-    /// <summary>Returns the real paths of a disk file's parents, the oldest first. Throws as `DiskChain` does.</summary>
+    /// <summary>
+    /// Returns the real paths of a disk file's parents, the oldest first. Throws as `DiskChain` does.
+    /// </summary>
     static List<string> ParentsOf(string local)
     {
         string host = (WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null) ?? Lab.Node;
@@ -583,7 +658,9 @@ public static class LabFiles
             yield return (offset, extents.ReadBytes(length));
     }
 
-    /// <summary>Gives the file at a real path its data, if the array stores that. Throws LabException or IOException.</summary>
+    /// <summary>
+    /// Gives the file at a real path its data, if the array stores that. Throws LabException or IOException.
+    /// </summary>
     public static void Fill(string local)
     {
         if (Current(local, onlyReads: true) is { Kind: "disk" } disk)
@@ -592,7 +669,9 @@ public static class LabFiles
             FillUnlisted(WindowsPath.Canonical(local));
     }
 
-    /// <summary>Fills an external disk's file without the cluster, which has no quorum or has forgotten the disk.</summary>
+    /// <summary>
+    /// Fills an external disk's file without the cluster, which has no quorum or has forgotten the disk.
+    /// </summary>
     static void FillUnlisted(string local)
     {
         using var data = OpenOnArray(local);
@@ -611,7 +690,9 @@ public static class LabFiles
             File.WriteAllText(OutdatedMark(local), Stamp(local));
     }
 
-    /// <summary>Copies a file with its current data. Unlike File.Copy, this keeps a large empty disk from taking real space.</summary>
+    /// <summary>
+    /// Copies a file with its current data. Unlike File.Copy, this keeps a large empty disk from taking real space.
+    /// </summary>
     public static void Copy(string source, string target, bool overwrite = false)
     {
         bool isDiskCopy = File.Exists(source) && (VirtualDisk.HasExtension(source) || VirtualDisk.HasExtension(target));
@@ -647,7 +728,10 @@ public static class LabFiles
         StoreNew(target);
     }
 
-    /// <summary>Gives a disk that has its own LUN the data of a file, so that its VM keeps that LUN. Returns false for any other disk, or if it is too small.</summary>
+    /// <summary>
+    /// Gives a disk that has its own LUN the data of a file, so that its VM keeps that LUN. Returns false for any other
+    /// disk, or if it is too small.
+    /// </summary>
     static bool TryOverwrite(Entry disk, string source)
     {
         if (
@@ -677,7 +761,10 @@ public static class LabFiles
             disks[0]["ComputerName"] is "" ? Lab.Node : disks[0]["ComputerName"]
         );
 
-    /// <summary>Stores each ordinary disk file at or below a real path, as `Store` does. A differencing disk stays a file, unless a VM lacks it.</summary>
+    /// <summary>
+    /// Stores each ordinary disk file at or below a real path, as `Store` does. A differencing disk stays a file,
+    /// unless a VM lacks it.
+    /// </summary>
     public static void StoreAll(string local)
     {
         StoreMissing(entry => IsBelow(entry, local));
@@ -695,7 +782,9 @@ public static class LabFiles
                 Store(file);
     }
 
-    /// <summary>Stores those of the chosen missing files that exist again, so that their VMs get them. Throws LabException.</summary>
+    /// <summary>
+    /// Stores those of the chosen missing files that exist again, so that their VMs get them. Throws LabException.
+    /// </summary>
     public static void StoreMissing(Func<Entry, bool> isChosen)
     {
         foreach (var entry in listed.FindAll(entry => entry.IsMissing && File.Exists(entry.Local) && isChosen(entry)))
@@ -727,8 +816,8 @@ public static class LabFiles
     }
 
     /// <summary>
-    /// Has the array store the file from which a VM is about to boot, and returns its path for the cluster. Returns null for a file that
-    /// is outside the lab's drives, or is external for another VM. Throws LabException.
+    /// Has the array store the file from which a VM is about to boot, and returns its path for the cluster. Returns
+    /// null for a file that is outside the lab's drives, or is external for another VM. Throws LabException.
     /// </summary>
     public static string StoreForBoot(string local)
     {
@@ -750,7 +839,9 @@ public static class LabFiles
         return disk.IsExternal && disk["VMName"] != "" ? null : disk["Path"];
     }
 
-    /// <summary>Makes an external disk that no VM has any more an ordinary file again, with its data. Throws LabException.</summary>
+    /// <summary>
+    /// Makes an external disk that no VM has any more an ordinary file again, with its data. Throws LabException.
+    /// </summary>
     public static void Reclaim(string local)
     {
         if (Current(local) is not { IsExternal: true } disk || disk["VMName"] != "")
@@ -759,7 +850,10 @@ public static class LabFiles
         Release(disk);
     }
 
-    /// <summary>Turns an ordinary disk file on a shared volume into a disk on the array. Throws LabException, and then keeps the file.</summary>
+    /// <summary>
+    /// Turns an ordinary disk file on a shared volume into a disk on the array. Throws LabException, and then keeps the
+    /// file.
+    /// </summary>
     public static void Store(string local)
     {
         if (SharedPath(local) is string path)
@@ -846,7 +940,10 @@ public static class LabFiles
         return isOnVolume ? WindowsPath.FromLocal(path) : null;
     }
 
-    /// <summary>Renames the folder of a shared volume. `move` renames the real folder, unless -WhatIf is set. Throws LabException.</summary>
+    /// <summary>
+    /// Renames the folder of a shared volume. `move` renames the real folder, unless -WhatIf is set. Throws
+    /// LabException.
+    /// </summary>
     static void RenameVolume(Entry volume, string target, Action move)
     {
         target = WindowsPath.Canonical(target);
@@ -871,7 +968,10 @@ public static class LabFiles
         }
     }
 
-    /// <summary>Removes disks from the array. A VM's drive keeps its path, and an external disk keeps its file. Throws LabException.</summary>
+    /// <summary>
+    /// Removes disks from the array. A VM's drive keeps its path, and an external disk keeps its file. Throws
+    /// LabException.
+    /// </summary>
     static void Release(params Entry[] disks)
     {
         foreach (var disk in disks)

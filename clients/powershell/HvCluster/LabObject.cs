@@ -21,7 +21,9 @@ public abstract class LabObject : IComparable
     /// <summary>The API path that lists the objects of this type, or null if they are plain values.</summary>
     protected virtual string Route => null;
 
-    /// <summary>Wraps a JSON object, or a name whose object is fetched on first use. `view` is a query string.</summary>
+    /// <summary>
+    /// Wraps a JSON object, or a name whose object is fetched on first use. `view` is a query string.
+    /// </summary>
     public static T From<T>(JsonElement json, string view = null)
         where T : LabObject, new() => (T)new T().Fill(json, view, null);
 
@@ -133,7 +135,8 @@ public abstract class LabObject : IComparable
     {
         if (current.ValueKind == JsonValueKind.Object && current.TryGetProperty("in_later_versions", out var later))
             foreach (var each in later.EnumerateArray())
-                if (each.ValueEquals(property)) // PowerShell makes this $null, which is what that version of Windows gives
+                // PowerShell makes this $null, which is what that version of Windows gives.
+                if (each.ValueEquals(property))
                     throw new MissingMemberException(
                         $"The lab's version of Windows Server has no property {property}."
                     );
@@ -160,7 +163,9 @@ public abstract class LabObject : IComparable
     protected object Missing(string property, string reason = null) =>
         MissingProperty.Read(GetType().Name, property, reason);
 
-    /// <summary>Converts JSON to `type`. Enums come as names or numbers, and other objects as names or in full.</summary>
+    /// <summary>
+    /// Converts JSON to `type`. Enums come as names or numbers, and other objects as names or in full.
+    /// </summary>
     public static object Convert(JsonElement value, Type type, string view = null)
     {
         if (value.ValueKind == JsonValueKind.Null)

@@ -9,12 +9,14 @@ using System.Text.RegularExpressions;
 namespace HvCluster;
 
 /// <summary>
-/// Records the commands, modules, types and methods of Windows that PowerShell does not find. It sees each exception when it
-/// is thrown, so it does not matter whether the script handles it. A name that Windows lacks too is not a gap.
+/// Records the commands, modules, types and methods of Windows that PowerShell does not find. It sees each exception
+/// when it is thrown, so it does not matter whether the script handles it. A name that Windows lacks too is not a gap.
 /// </summary>
 static class MissingNames
 {
-    /// <summary>The .NET classes that have a stand-in of the same short name. Their methods are those of Windows.</summary>
+    /// <summary>
+    /// The .NET classes that have a stand-in of the same short name. Their methods are those of Windows.
+    /// </summary>
     static readonly string[] RealTypes =
     {
         "System.Environment, System.Runtime",
@@ -138,7 +140,10 @@ static class MissingNames
         : error.Message.Contains("DSC schema store") ? "The keyword configuration"
         : Named(error.Message);
 
-    /// <summary>Returns what works only on Windows. .NET probes for such things itself, so only errors that reach the script count.</summary>
+    /// <summary>
+    /// Returns what works only on Windows. .NET probes for such things itself, so only errors that reach the script
+    /// count.
+    /// </summary>
     static string Unsupported(Exception error)
     {
         if (error.InnerException is not (PlatformNotSupportedException or DllNotFoundException))
@@ -149,7 +154,9 @@ static class MissingNames
         return $"The type {(cast.Success ? cast.Groups[1].Value : error.InnerException.TargetSite?.DeclaringType?.FullName)}";
     }
 
-    /// <summary>Returns the type, method or parameter of Windows that a message of PowerShell calls missing, or null.</summary>
+    /// <summary>
+    /// Returns the type, method or parameter of Windows that a message of PowerShell calls missing, or null.
+    /// </summary>
     static string Named(string message)
     {
         if (
@@ -182,8 +189,8 @@ static class MissingNames
             .Any(start => Regex.IsMatch(name, $@"^(System\.)?{Regex.Escape(start)}(\.|$)", RegexOptions.IgnoreCase));
 
     /// <summary>
-    /// Returns whether a name is one slip away from that of an emulated type. No complete list of the real types is public.
-    /// The exact name counts too: it is missing only until its module is imported, as on Windows.
+    /// Returns whether a name is one slip away from that of an emulated type. No complete list of the real types is
+    /// public. The exact name counts too: it is missing only until its module is imported, as on Windows.
     /// </summary>
     static bool IsMisspelled(string name) =>
         All("type")
@@ -194,7 +201,9 @@ static class MissingNames
     static IEnumerable<string> WithoutOneLetter(string name) =>
         Enumerable.Range(0, name.Length).Select(index => name.Remove(index, 1)).Append(name);
 
-    /// <summary>`typeName` is that of a .NET class, which for a CIM instance is followed by "#" and the path of its CIM class.</summary>
+    /// <summary>
+    /// `typeName` is that of a .NET class, which for a CIM instance is followed by "#" and the path of its CIM class.
+    /// </summary>
     static string Method(string typeName, string method)
     {
         if (typeName.StartsWith("Deserialized.") || typeName.StartsWith("Selected."))
@@ -215,7 +224,10 @@ static class MissingNames
         return null;
     }
 
-    /// <summary>Notices what raises no exception: a module that is missing, and a Linux program that has the name of one of Windows.</summary>
+    /// <summary>
+    /// Notices what raises no exception: a module that is missing, and a Linux program that has the name of one of
+    /// Windows.
+    /// </summary>
     internal static void AfterLookup(object sender, CommandLookupEventArgs lookup)
     {
         if (lookup.Command is ApplicationInfo program)

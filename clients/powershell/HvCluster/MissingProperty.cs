@@ -44,7 +44,9 @@ public sealed class MissingProperty : PSPropertyInfo
 
     public static string Describe(string owner, string name) => $"The property {owner}.{name}";
 
-    /// <summary>Finds the groups "owner" and "name" in a result of Describe. Only texts cross to other processes.</summary>
+    /// <summary>
+    /// Finds the groups "owner" and "name" in a result of Describe. Only texts cross to other processes.
+    /// </summary>
     internal static readonly Regex Described = PatternOf(Describe("OWNER", "NAME"));
     static readonly Regex Placeholders = PatternOf(
         Gaps.Sentence(Describe("OWNER", "NAME"), null),
@@ -86,11 +88,15 @@ public sealed class MissingProperty : PSPropertyInfo
 
     public override PSMemberInfo Copy() => new MissingProperty(owner, Name, Reason);
 
-    /// <summary>Reads a missing property of a .NET class. That fails, unless the object is being sent to another session.</summary>
+    /// <summary>
+    /// Reads a missing property of a .NET class. That fails, unless the object is being sent to another session.
+    /// </summary>
     public static object Read(string owner, string name, string reason = null) =>
         Placeholder(owner, name, reason) ?? throw Error(owner, name, reason);
 
-    /// <summary>Records a gap, and returns a MethodException. PowerShell turns any other exception of a getter into $null.</summary>
+    /// <summary>
+    /// Records a gap, and returns a MethodException. PowerShell turns any other exception of a getter into $null.
+    /// </summary>
     internal static Exception Error(string owner, string name, string reason)
     {
         Gaps.Record(Describe(owner, name), reason);
@@ -98,8 +104,8 @@ public sealed class MissingProperty : PSPropertyInfo
     }
 
     /// <summary>
-    /// Returns the text that stands for a missing property if PowerShell's serializer is the reader, and null otherwise.
-    /// The text that goes to a job's caller or to a file stays a text, so it counts as a gap.
+    /// Returns the text that stands for a missing property if PowerShell's serializer is the reader, and null
+    /// otherwise. The text that goes to a job's caller or to a file stays a text, so it counts as a gap.
     /// </summary>
     internal static string Placeholder(string owner, string name, string reason)
     {

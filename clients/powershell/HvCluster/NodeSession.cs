@@ -17,9 +17,9 @@ namespace HvCluster;
 /// <summary>
 /// Makes every runspace of this process look like one on a Windows node.
 ///
-/// PowerShell has no public way to replace a built-in cmdlet under all of its names. It does keep a table of the cmdlets
-/// of each assembly, from which it fills every runspace and module, so this class edits that table. If the table is not
-/// as expected, the process exits: the real Restart-Computer must never be left in place.
+/// PowerShell has no public way to replace a built-in cmdlet under all of its names. It does keep a table of the
+/// cmdlets of each assembly, from which it fills every runspace and module, so this class edits that table. If the
+/// table is not as expected, the process exits: the real Restart-Computer must never be left in place.
 /// </summary>
 static class NodeSession
 {
@@ -54,7 +54,9 @@ static class NodeSession
         OrExit(PrepareEngine);
     }
 
-    /// <summary>Gives all 32 bits of the exit code to a parent that asks for them; see frontends/winrm/cmd/exit_code.py.</summary>
+    /// <summary>
+    /// Gives all 32 bits of the exit code to a parent that asks for them; see frontends/winrm/cmd/exit_code.py.
+    /// </summary>
     static void ReportExitCode()
     {
         if (!int.TryParse(Environment.GetEnvironmentVariable("HVC_EXIT_CODE_FD"), out int descriptor))
@@ -123,7 +125,9 @@ static class NodeSession
             .SetValue(providers["FileSystem"], typeof(WindowsFileSystem));
     }
 
-    /// <summary>Makes [name] and [System.name] mean `type`. Only built-in accelerators take precedence over real types.</summary>
+    /// <summary>
+    /// Makes [name] and [System.name] mean `type`. Only built-in accelerators take precedence over real types.
+    /// </summary>
     static void AddTypeName(string name, Type type)
     {
         var accelerators =

@@ -5,8 +5,9 @@ using System.Threading;
 namespace HvCluster;
 
 /// <summary>
-/// Reports the files that are still open when their volume or share fails. Reads and writes of a stream do not pass through
-/// this module, so they keep working. The files are found in /proc, so this class does nothing on a system without it.
+/// Reports the files that are still open when their volume or share fails. Reads and writes of a stream do not pass
+/// through this module, so they keep working. The files are found in /proc, so this class does nothing on a system
+/// without it.
 /// </summary>
 static class OpenFiles
 {

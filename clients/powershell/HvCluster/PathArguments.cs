@@ -9,10 +9,12 @@ using System.Text.RegularExpressions;
 namespace HvCluster;
 
 /// <summary>
-/// Handles the Windows paths that bypass the FileSystem provider and reach .NET, which takes them for names in the current folder.
+/// Handles the Windows paths that bypass the FileSystem provider and reach .NET, which takes them for names in the
+/// current folder.
 ///
-/// Cmdlets such as Out-File, which also does redirection, open files themselves. PowerShell keeps a table of the functions that set
-/// each cmdlet's parameters, so this class adds functions that translate the path. What cannot be translated is reported.
+/// Cmdlets such as Out-File, which also does redirection, open files themselves. PowerShell keeps a table of the
+/// functions that set each cmdlet's parameters, so this class adds functions that translate the path. What cannot be
+/// translated is reported.
 /// </summary>
 static class PathArguments
 {
@@ -98,15 +100,19 @@ static class PathArguments
         }
         catch (SessionStateException)
         {
+            // the cmdlet reports the missing drive
             return path;
-        } // the cmdlet reports the missing drive
+        }
         string local = open(resolved);
         if (cmdlet.GetType() is { Name: "OutFileCommand" } type)
-            RoleFiles.WillWrite(local, isAppend: () => (SwitchParameter)type.GetProperty("Append").GetValue(cmdlet)); // it may be bound later
+            // -Append may be bound later.
+            RoleFiles.WillWrite(local, isAppend: () => (SwitchParameter)type.GetProperty("Append").GetValue(cmdlet));
         return resolved.StartsWith(@"\\") ? local : path;
     }
 
-    /// <summary>Translates the path for a constructor of System.IO, once New-Object has both the type and the arguments.</summary>
+    /// <summary>
+    /// Translates the path for a constructor of System.IO, once New-Object has both the type and the arguments.
+    /// </summary>
     static void SetForNewObject(object cmdlet, string parameter, object value)
     {
         var type = cmdlet.GetType();
@@ -132,7 +138,10 @@ static class PathArguments
             type.GetProperty("ArgumentList").SetValue(cmdlet, arguments.Skip(1).Prepend(local).ToArray());
     }
 
-    /// <summary>Reports missing drives, and the Windows paths that other .NET code has read or written. Call this before `Gaps.Start`.</summary>
+    /// <summary>
+    /// Reports missing drives, and the Windows paths that other .NET code has read or written. Call this before
+    /// `Gaps.Start`.
+    /// </summary>
     internal static void WatchTheRest()
     {
         var started = DateTime.UtcNow;
@@ -162,7 +171,10 @@ static class PathArguments
                     if (file.Contains('\\') && File.GetLastWriteTimeUtc(file) >= started)
                         ReportIfUntranslated(file);
             }
-            catch (Exception error) when (error is IOException or UnauthorizedAccessException) { } // the folder is gone or closed to us
+            catch (Exception error) when (error is IOException or UnauthorizedAccessException)
+            {
+                // the folder is gone or closed to us
+            }
         };
     }
 

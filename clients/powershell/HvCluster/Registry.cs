@@ -226,7 +226,9 @@ sealed class RegistryProvider : NavigationCmdletProvider, IDynamicPropertyCmdlet
 
     protected override bool HasChildItems(string path) => Key(path).SubKeyCount > 0;
 
-    /// <summary>PowerShell also probes paths while it normalizes them or binds parameters. That must not be an error.</summary>
+    /// <summary>
+    /// PowerShell also probes paths while it normalizes them or binds parameters. That must not be an error.
+    /// </summary>
     static bool IsProbe() =>
         new StackTrace()
             .GetFrames()

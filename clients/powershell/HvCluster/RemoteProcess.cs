@@ -108,8 +108,9 @@ sealed class RemoteProcess
         }
         catch (LabException)
         {
+            // the API's silence says nothing about the host
             return;
-        } // the API's silence says nothing about the host
+        }
         string state = power.GetProperty("state").GetString();
         var booted = (long?)LabObject.Convert(power.GetProperty("booted_us"), typeof(long));
         bootedUs ??= booted;

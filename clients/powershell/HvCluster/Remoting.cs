@@ -151,7 +151,9 @@ sealed class NodeConnection : RunspaceConnectionInfo
         PSRemotingCryptoHelper cryptoHelper
     ) => new NodeTransport(node, instanceId, cryptoHelper);
 
-    /// <summary>Refuses the kinds of session that a lab lacks, and records the parameters that a session ignores.</summary>
+    /// <summary>
+    /// Refuses the kinds of session that a lab lacks, and records the parameters that a session ignores.
+    /// </summary>
     public static void CheckParameters(PSCmdlet cmdlet)
     {
         foreach (var (parameter, value) in cmdlet.MyInvocation.BoundParameters)
@@ -207,7 +209,9 @@ sealed class NodeConnection : RunspaceConnectionInfo
                     .GetValue(cmdlet)
         ).Remove(session);
 
-    /// <summary>Returns the node that has this computer name. If it does not respond, reports an error and returns null.</summary>
+    /// <summary>
+    /// Returns the node that has this computer name. If it does not respond, reports an error and returns null.
+    /// </summary>
     public string Reach(PSCmdlet cmdlet)
     {
         try
@@ -269,7 +273,9 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
         }.Start();
     }
 
-    /// <summary>A dying process may still accept the request to close, and PowerShell would wait a minute for its reply.</summary>
+    /// <summary>
+    /// A dying process may still accept the request to close, and PowerShell would wait a minute for its reply.
+    /// </summary>
     sealed class BrokenPipe : System.IO.StringWriter
     {
         public override void WriteLine(string packet) => throw new System.IO.IOException("The session has ended.");

@@ -4,8 +4,8 @@ using System.Reflection;
 namespace HvCluster;
 
 /// <summary>
-/// A console whose size scripts can set, which throws on Linux. Monitoring plug-ins widen it so that tables are not cut.
-/// PowerShell formats its output for the size that was set; the terminal keeps its own.
+/// A console whose size scripts can set, which throws on Linux. Monitoring plug-ins widen it so that tables are not
+/// cut. PowerShell formats its output for the size that was set; the terminal keeps its own.
 /// </summary>
 sealed class ResizableConsole(PSHostRawUserInterface real) : PSHostRawUserInterface
 {
@@ -24,7 +24,9 @@ sealed class ResizableConsole(PSHostRawUserInterface real) : PSHostRawUserInterf
             field.SetValue(proxy, new ResizableConsole(inner));
     }
 
-    /// <summary>Returns the size of Windows' console if the output does not go to a terminal, and null otherwise.</summary>
+    /// <summary>
+    /// Returns the size of Windows' console if the output does not go to a terminal, and null otherwise.
+    /// </summary>
     static Size? Redirected(int height) => System.Console.IsOutputRedirected ? new Size(120, height) : null;
 
     public override Size BufferSize

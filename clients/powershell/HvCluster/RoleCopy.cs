@@ -12,12 +12,13 @@ using Microsoft.Win32.SafeHandles;
 namespace HvCluster;
 
 /// <summary>
-/// This process's copy of one drive or share of a file server role. Its paths start with a slash. `RoleFiles` holds the lock.
+/// This process's copy of one drive or share of a file server role. Its paths start with a slash. `RoleFiles` holds the
+/// lock.
 ///
 /// 1. An append sends only the new bytes, which the server adds to whatever the file has by then.
-/// 2. Any other write or deletion names the version that this copy has, and fails if the LUN has another. Only an empty folder is deleted.
-/// 3. A file that is being replaced is stored when it is closed, so that a refusal leaves the old contents.
-/// 4. A fetch never touches a file that is open or has changes.
+/// 2. Any other write or deletion names the version that this copy has, and fails if the LUN has another. Only an empty
+/// folder is deleted. 3. A file that is being replaced is stored when it is closed, so that a refusal leaves the old
+/// contents. 4. A fetch never touches a file that is open or has changes.
 /// </summary>
 sealed class RoleCopy(string local)
 {
@@ -25,13 +26,17 @@ sealed class RoleCopy(string local)
         MaxFileBytes = 8 << 20,
         ReadOnlyCloseOnExec = 0x80000;
 
-    /// <summary>The version of a file after an append, when the LUN may have more than the copy. It matches no real version.</summary>
+    /// <summary>
+    /// The version of a file after an append, when the LUN may have more than the copy. It matches no real version.
+    /// </summary>
     const string Outdated = "outdated";
 
     /// <summary>For a real path, whether the command that last opened it for writing appends.</summary>
     internal static readonly Dictionary<string, Func<bool>> IsAppend = new();
 
-    /// <summary>An item on the LUN, and what its local copy was when it was last fetched or stored. A folder has only nulls.</summary>
+    /// <summary>
+    /// An item on the LUN, and what its local copy was when it was last fetched or stored. A folder has only nulls.
+    /// </summary>
     sealed record Item(string Version = null, string Stamp = null, int Length = 0, byte[] Hash = null);
 
     readonly Dictionary<string, Item> stored = new();
@@ -54,7 +59,9 @@ sealed class RoleCopy(string local)
 
     static bool IsAtOrBelow(string path, string top) => (path + "/").StartsWith(top + "/", StringComparison.Ordinal);
 
-    /// <summary>Fetches what has changed on the LUN. A cmdlet for files asks many times, and is answered once.</summary>
+    /// <summary>
+    /// Fetches what has changed on the LUN. A cmdlet for files asks many times, and is answered once.
+    /// </summary>
     internal void Update(string currentRole, string currentFolder)
     {
         object command = Gaps.Hidden(
@@ -122,8 +129,9 @@ sealed class RoleCopy(string local)
         }
         catch (LabException error) when (error.Status == 404)
         {
+            // it was deleted after the listing
             return;
-        } // it was deleted after the listing
+        }
         File.Delete(local + path); // it may be read-only
         File.WriteAllBytes(local + path, content);
         File.SetLastWriteTimeUtc(local + path, modified);
@@ -190,7 +198,9 @@ sealed class RoleCopy(string local)
             .Order(StringComparer.Ordinal)
             .ToList();
 
-    /// <summary>Writes the changes to the LUN. Deletions come last, so that a failed move loses nothing. Throws IOException.</summary>
+    /// <summary>
+    /// Writes the changes to the LUN. Deletions come last, so that a failed move loses nothing. Throws IOException.
+    /// </summary>
     /// <param name="evenIfOpen">Chooses the real paths that are stored although they are still being written.</param>
     internal void Store(Func<string, bool> evenIfOpen)
     {
@@ -249,7 +259,10 @@ sealed class RoleCopy(string local)
             IsAppend.Remove(local + path);
     }
 
-    /// <summary>Returns the contents of a file, which .NET would not open if its writer shares nothing. Throws LabException if it is too large.</summary>
+    /// <summary>
+    /// Returns the contents of a file, which .NET would not open if its writer shares nothing. Throws LabException if
+    /// it is too large.
+    /// </summary>
     byte[] ReadDespiteLock(string path)
     {
         int descriptor = open(local + path, ReadOnlyCloseOnExec);
@@ -279,11 +292,15 @@ sealed class RoleCopy(string local)
         }
     }
 
-    /// <summary>Takes back the changes that were not stored. Their files may be the only copies, so this returns a sentence that says where they are.</summary>
+    /// <summary>
+    /// Takes back the changes that were not stored. Their files may be the only copies, so this returns a sentence that
+    /// says where they are.
+    /// </summary>
     string Undo(Dictionary<string, string> stamps, string failed)
     {
         string kept = Path.Join(WindowsPath.Drive(Lab.Node), "Windows/Temp", $"unsaved-{Guid.NewGuid():N}");
-        var unstored = Unstored(stamps).FindAll(path => path == failed || !IsOpen(path)); // another writer's file gets its own attempt
+        // Another writer's file gets its own attempt.
+        var unstored = Unstored(stamps).FindAll(path => path == failed || !IsOpen(path));
         foreach (string path in unstored)
         {
             string source =

@@ -15,9 +15,10 @@ namespace HvCluster;
 /// <summary>
 /// The drives and shares of File Server roles, whose files are on the role's LUN.
 ///
-/// Each process works on its own copy of such a drive or share, which is brought up to date before a command uses it. The FileSystem
-/// provider and [IO.File] store a change before they return. Any other change is stored before the next command starts or the script ends.
-/// `RoleCopy` has the rules that keep one session from overwriting the changes of another.
+/// Each process works on its own copy of such a drive or share, which is brought up to date before a command uses it.
+/// The FileSystem provider and [IO.File] store a change before they return. Any other change is stored before the next
+/// command starts or the script ends. `RoleCopy` has the rules that keep one session from overwriting the changes of
+/// another.
 /// </summary>
 public static class RoleFiles
 {
@@ -54,7 +55,9 @@ public static class RoleFiles
 
     static string Text(JsonElement row, string field) => row.GetProperty(field).GetString();
 
-    /// <summary>Returns the row of `file-systems` for F: or \\SERVER\SHARE, or null if that is not a file server's.</summary>
+    /// <summary>
+    /// Returns the row of `file-systems` for F: or \\SERVER\SHARE, or null if that is not a file server's.
+    /// </summary>
     internal static JsonElement? Find(string root, string node)
     {
         string route = Lab.Query("windows/file-systems", "as_node", node);
@@ -66,12 +69,14 @@ public static class RoleFiles
         try
         {
             var recent = Lab.Recent(route);
-            return In(recent) ?? (recent.Rows.Exists(row => Text(row, "role") != null) ? In(Lab.List(route)) : null); // another session may have added it
+            // Another session may have added it.
+            return In(recent) ?? (recent.Rows.Exists(row => Text(row, "role") != null) ? In(Lab.List(route)) : null);
         }
         catch (LabException)
         {
+            // the caller then finds that the node is down
             return null;
-        } // the caller then finds that the node is down
+        }
     }
 
     /// <summary>Returns whether the last call of `Find` for `node` has seen a file server with this name.</summary>
@@ -80,7 +85,9 @@ public static class RoleFiles
             ?.Rows.Exists(row => Text(row, "role") != null && Text(row, "Path").StartsWith($@"\\{name}\", AnyCase))
         == true;
 
-    /// <summary>Throws IOException unless `node` can use a real path of a copy, and brings that copy up to date.</summary>
+    /// <summary>
+    /// Throws IOException unless `node` can use a real path of a copy, and brings that copy up to date.
+    /// </summary>
     internal static void Require(string local, string node)
     {
         if (isAddingDrive)
@@ -108,7 +115,9 @@ public static class RoleFiles
         }
     }
 
-    /// <summary>Makes the running script store its changes before its caller, which may be remote, learns that it has ended.</summary>
+    /// <summary>
+    /// Makes the running script store its changes before its caller, which may be remote, learns that it has ended.
+    /// </summary>
     static void StoreAtEndOfScript()
     {
         const BindingFlags Internal = BindingFlags.NonPublic | BindingFlags.Instance;
@@ -135,7 +144,10 @@ public static class RoleFiles
         return local;
     }
 
-    /// <summary>Returns the real path of a file that a script opens as a stream, and reports that other sessions do not see its lock.</summary>
+    /// <summary>
+    /// Returns the real path of a file that a script opens as a stream, and reports that other sessions do not see its
+    /// lock.
+    /// </summary>
     public static string ForStream(string local)
     {
         if (Contains(local))
@@ -143,7 +155,9 @@ public static class RoleFiles
         return local;
     }
 
-    /// <summary>Runs `move` and stores its result. The files that cannot be stored return to `source`. Throws IOException.</summary>
+    /// <summary>
+    /// Runs `move` and stores its result. The files that cannot be stored return to `source`. Throws IOException.
+    /// </summary>
     internal static void Move(string source, string target, Action move)
     {
         var outer = CurrentMove;

@@ -9,7 +9,9 @@ namespace HvCluster;
 /// <summary>What a differencing disk records about its parent. `DiskChain` follows it.</summary>
 public sealed record ParentLocator(Guid[] Ids, string RelativePath, string AbsolutePath);
 
-/// <summary>The description of a VHD or VHDX file: `DiskFile` in orchestrator/images/disk_file.py. All paths are real ones.</summary>
+/// <summary>
+/// The description of a VHD or VHDX file: `DiskFile` in orchestrator/images/disk_file.py. All paths are real ones.
+/// </summary>
 public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int LogicalSector, int PhysicalSector)
 {
     public bool IsFixed { get; init; }
@@ -28,7 +30,9 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
     [System.Text.Json.Serialization.JsonIgnore]
     public long MaxSize => IsVhdx ? 64L << 40 : 2040L << 30;
 
-    /// <summary>Returns a dynamic disk with Hyper-V's defaults, in the format that the extension of `path` stands for.</summary>
+    /// <summary>
+    /// Returns a dynamic disk with Hyper-V's defaults, in the format that the extension of `path` stands for.
+    /// </summary>
     public static VirtualDisk For(string path, long size) =>
         path.EndsWith("x", StringComparison.OrdinalIgnoreCase)
             ? new(true, size, 32 * MiB, Sector, 4 * KiB)
@@ -37,7 +41,10 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
     public static bool HasExtension(string path) =>
         Path.GetExtension(path).ToLowerInvariant() is ".vhd" or ".vhdx" or ".avhd" or ".avhdx";
 
-    /// <summary>Returns whether this disk was made from `parent` as it is now. Up to format 14, New-VHD recorded the `Id` of a VHDX.</summary>
+    /// <summary>
+    /// Returns whether this disk was made from `parent` as it is now. Up to format 14, New-VHD recorded the `Id` of a
+    /// VHDX.
+    /// </summary>
     public bool IsChildOf(VirtualDisk parent) =>
         parent?.IsVhdx == IsVhdx && (Parent.Ids.Contains(parent.DataWriteId) || Parent.Ids.Contains(parent.Id));
 
@@ -61,7 +68,10 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
         }
     }
 
-    /// <summary>Yields the parts of a file that are not zero or hide its parent, in order, each with its offset on the disk. Throws as `Read` does.</summary>
+    /// <summary>
+    /// Yields the parts of a file that are not zero or hide its parent, in order, each with its offset on the disk.
+    /// Throws as `Read` does.
+    /// </summary>
     public static IEnumerable<(long Offset, byte[] Data)> Extents(string path) =>
         DiskFiles.Ask(new { action = "read", path = Readable(path) });
 
@@ -91,7 +101,10 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
             }
         );
 
-    /// <summary>Creates or atomically replaces a file. An extent of zeros overwrites no other. The blocks of `extents` inherit nothing from a parent.</summary>
+    /// <summary>
+    /// Creates or atomically replaces a file. An extent of zeros overwrites no other. The blocks of `extents` inherit
+    /// nothing from a parent.
+    /// </summary>
     public void Write(string path, IEnumerable<(long Offset, byte[] Data)> extents = null) =>
         Replace(
             path,
@@ -107,7 +120,9 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
                 )
         );
 
-    /// <summary>Creates or atomically replaces a file, with this description and the extents of the file `source`.</summary>
+    /// <summary>
+    /// Creates or atomically replaces a file, with this description and the extents of the file `source`.
+    /// </summary>
     public void WriteFrom(string source, string path) =>
         Replace(
             path,

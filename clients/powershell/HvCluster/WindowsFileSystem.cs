@@ -14,9 +14,9 @@ using Builtin = Microsoft.PowerShell.Commands;
 namespace HvCluster;
 
 /// <summary>
-/// The FileSystem provider of a session. PowerShell's own provider is sealed, so this one passes each call on to it, with
-/// the paths that `WindowsPath.ToLocal` returns. Paths outside the lab's drives are not changed.
-/// It is not public, or importing this module would add it a second time.
+/// The FileSystem provider of a session. PowerShell's own provider is sealed, so this one passes each call on to it,
+/// with the paths that `WindowsPath.ToLocal` returns. Paths outside the lab's drives are not changed. It is not public,
+/// or importing this module would add it a second time.
 /// </summary>
 [CmdletProvider(
     "FileSystem",
@@ -31,7 +31,9 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     static readonly ConcurrentDictionary<string, MethodInfo> Methods = new();
     static readonly ConditionalWeakTable<ProviderInfo, ProviderInfo> BuiltinInfos = new();
 
-    /// <summary>Runs `work` with PowerShell's own provider in place. The -FilePath of remoting cmdlets accepts no other.</summary>
+    /// <summary>
+    /// Runs `work` with PowerShell's own provider in place. The -FilePath of remoting cmdlets accepts no other.
+    /// </summary>
     internal static void WithBuiltin(PSCmdlet cmdlet, Action work)
     {
         var provider = cmdlet.SessionState.Provider.GetOne("FileSystem");
@@ -108,7 +110,9 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         return (bool)Pass([path], name);
     }
 
-    /// <summary>Returns true for a full path as Windows writes it. Split-Path passes it without its drive letter.</summary>
+    /// <summary>
+    /// Returns true for a full path as Windows writes it. Split-Path passes it without its drive letter.
+    /// </summary>
     static bool HasBackslashes(string path) =>
         !path.Contains('/') && (path.StartsWith(@":\") || WindowsPath.IsRooted(path));
 
@@ -131,8 +135,9 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         }
         catch (IOException)
         {
+            // the use of the path fails
             return path;
-        } // the use of the path fails
+        }
     }
 
     protected override string GetParentPath(string path, string root)
@@ -217,7 +222,9 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         return (ProviderInfo)Pass([providerInfo]);
     }
 
-    /// <summary>For `Get-ChildItem -Recurse -Include`, the engine applies switches such as -File only to its own provider.</summary>
+    /// <summary>
+    /// For `Get-ChildItem -Recurse -Include`, the engine applies switches such as -File only to its own provider.
+    /// </summary>
     protected override void GetItem(string path)
     {
         var attributes = new FileInfo(path = Local(path)).Attributes;
@@ -393,7 +400,10 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
             RoleFiles.Change(path, () => Pass([Writable(path)]));
     }
 
-    /// <summary>Set-Content first empties its file. On a file server that waits for the writer, because the new contents may be refused.</summary>
+    /// <summary>
+    /// Set-Content first empties its file. On a file server that waits for the writer, because the new contents may be
+    /// refused.
+    /// </summary>
     bool IsReplacingRoleFile(string local) =>
         Caller?.GetType().Name == "SetContentCommand" && RoleFiles.Contains(local) && File.Exists(local);
 
@@ -431,7 +441,10 @@ public class StartJobCommand : Builtin.StartJobCommand
     }
 }
 
-/// <summary>On Linux, the engine gives the parent of a UNC path slashes. This class is not public, so that its base loads only on use.</summary>
+/// <summary>
+/// On Linux, the engine gives the parent of a UNC path slashes. This class is not public, so that its base loads only
+/// on use.
+/// </summary>
 [Cmdlet("Split", "Path", DefaultParameterSetName = "ParentSet")]
 sealed class SplitPathCommand : Builtin.SplitPathCommand
 {

@@ -6,7 +6,8 @@ using System.Text.RegularExpressions;
 namespace HvCluster;
 
 /// <summary>
-/// Translates between Windows paths and the folder that holds the lab's files. `FileSystems` says whether they are available.
+/// Translates between Windows paths and the folder that holds the lab's files. `FileSystems` says whether they are
+/// available.
 ///
 ///   C:\x, \\HOST\c$\x        HOST/x
 ///   D:\x, \\HOST\d$\x        .drives/HOST/D/x
@@ -58,8 +59,9 @@ public static class WindowsPath
     }
 
     /// <summary>
-    /// Returns the real path of a Windows path, as `node` means it. The parts that exist get their stored case. Any other path is
-    /// returned as it is. Throws IOException if the drive, volume or share does not exist or is unavailable.
+    /// Returns the real path of a Windows path, as `node` means it. The parts that exist get their stored case. Any
+    /// other path is returned as it is. Throws IOException if the drive, volume or share does not exist or is
+    /// unavailable.
     /// </summary>
     public static string ToLocal(string path, string node = null)
     {
@@ -73,7 +75,8 @@ public static class WindowsPath
     }
 
     /// <summary>
-    /// Returns the Windows path of a real path on the lab's drives, and the host that writes it so, or null if every host does.
+    /// Returns the Windows path of a real path on the lab's drives, and the host that writes it so, or null if every
+    /// host does.
     /// </summary>
     public static (string Host, string Path) Locate(string local)
     {
@@ -91,7 +94,9 @@ public static class WindowsPath
         };
     }
 
-    /// <summary>Returns the Windows path of a real path, as `node` would write it. Any other path is returned as it is.</summary>
+    /// <summary>
+    /// Returns the Windows path of a real path, as `node` would write it. Any other path is returned as it is.
+    /// </summary>
     public static string FromLocal(string local, string node = null)
     {
         if (!IsOnDrives(local))
@@ -102,10 +107,14 @@ public static class WindowsPath
             : $@"\\{host}\{char.ToLowerInvariant(path[0])}${path[2..]}";
     }
 
-    /// <summary>Returns the Windows path of a real path that means the same on every host, as the cluster stores it.</summary>
+    /// <summary>
+    /// Returns the Windows path of a real path that means the same on every host, as the cluster stores it.
+    /// </summary>
     public static string ForAllHosts(string local) => FromLocal(Canonical(local), node: "");
 
-    /// <summary>Returns the one name of a real path on a shared volume, which each node reaches through its own link.</summary>
+    /// <summary>
+    /// Returns the one name of a real path on a shared volume, which each node reaches through its own link.
+    /// </summary>
     internal static string Canonical(string local)
     {
         string[] parts = IsOnDrives(local) ? local[(Root.Length + 1)..].Split('/', 3) : Array.Empty<string>();
@@ -114,7 +123,10 @@ public static class WindowsPath
         ).TrimEnd('/');
     }
 
-    /// <summary>Returns where a path belongs, even if that is unavailable. Throws IOException if the lab has no such drive or host.</summary>
+    /// <summary>
+    /// Returns where a path belongs, even if that is unavailable. Throws IOException if the lab has no such drive or
+    /// host.
+    /// </summary>
     internal static string Place(string path, string node)
     {
         if (!IsRooted(path))
@@ -149,7 +161,10 @@ public static class WindowsPath
         };
     }
 
-    /// <summary>Throws IOException if a real path on the lab's drives has a name that only Linux allows, such as one with a time of day.</summary>
+    /// <summary>
+    /// Throws IOException if a real path on the lab's drives has a name that only Linux allows, such as one with a time
+    /// of day.
+    /// </summary>
     public static void RequireValidNames(string local)
     {
         if (!IsOnDrives(local) || Regex.Match(local[Root.Length..], "[:<>|*?\"]") is not { Success: true } found)

@@ -1,4 +1,5 @@
-// Stand-ins for .NET types that describe the Linux machine or throw on Linux. NodeSession gives them the original names.
+// Stand-ins for .NET types that describe the Linux machine or throw on Linux. NodeSession gives them the original
+// names.
 using System;
 using System.Collections;
 using System.Collections.Generic;

@@ -12,7 +12,9 @@ namespace Microsoft.HyperV.PowerShell.Commands;
 /// <summary>The base of the cmdlets that act on the disk files of -Path.</summary>
 public abstract class DiskCmdlet : VMCmdlet
 {
-    /// <summary>Runs `work` for each host and path that the user confirms. It returns the path of the disk to output, or null.</summary>
+    /// <summary>
+    /// Runs `work` for each host and path that the user confirms. It returns the path of the disk to output, or null.
+    /// </summary>
     protected void EachDisk(Func<string, string, string> work) =>
         EachHost(host =>
         {

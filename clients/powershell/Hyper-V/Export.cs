@@ -14,7 +14,9 @@ partial class VMCmdlet
     protected const string DiskFolder = "Virtual Hard Disks",
         ConfigurationFolder = "Virtual Machines";
 
-    /// <summary>Writes a VM's settings and disks, or those of a checkpoint, to a new folder in `path` on its host.</summary>
+    /// <summary>
+    /// Writes a VM's settings and disks, or those of a checkpoint, to a new folder in `path` on its host.
+    /// </summary>
     protected void Export(VirtualMachine machine, string path, Guid? checkpoint = null)
     {
         string host = machine.ComputerName,

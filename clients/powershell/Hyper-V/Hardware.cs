@@ -1,4 +1,5 @@
-// The cmdlets that get, add, change and remove the parts of a VM. The `settings` of their entries in hardware.toml drive them.
+// The cmdlets that get, add, change and remove the parts of a VM. The `settings` of their entries in hardware.toml
+// drive them.
 using System;
 using System.Collections.Generic;
 using System.IO;
@@ -13,7 +14,9 @@ namespace Microsoft.HyperV.PowerShell
     {
         int changes = Lab.Changes;
 
-        /// <summary>The field of a VM's row that has each part or kind of device, and the class of its objects.</summary>
+        /// <summary>
+        /// The field of a VM's row that has each part or kind of device, and the class of its objects.
+        /// </summary>
         internal static readonly Dictionary<string, (string Field, Type Type)> Parts = new()
         {
             ["Memory"] = ("memory", typeof(VMMemory)),
@@ -82,7 +85,9 @@ namespace Microsoft.HyperV.PowerShell
 
 namespace Microsoft.HyperV.PowerShell.Commands
 {
-    /// <summary>A cmdlet for one part of a VM. Its verb says what it does with the part; most verbs change settings.</summary>
+    /// <summary>
+    /// A cmdlet for one part of a VM. Its verb says what it does with the part; most verbs change settings.
+    /// </summary>
     public abstract class HardwareCmdlet : VMCmdlet
     {
         string Verb => MyInvocation.MyCommand.Name.Split('-')[0];
@@ -128,7 +133,9 @@ namespace Microsoft.HyperV.PowerShell.Commands
         /// <summary>Returns the object that the cmdlet outputs for a part.</summary>
         protected virtual object Shown(LabObject part) => part;
 
-        /// <summary>Adjusts and checks the changes for a VM, before they are sent. `part` is null for a new device.</summary>
+        /// <summary>
+        /// Adjusts and checks the changes for a VM, before they are sent. `part` is null for a new device.
+        /// </summary>
         protected virtual void Complete(Dictionary<string, object> changes, VirtualMachine machine, LabObject part) { }
 
         protected List<LabObject> PartsOf(VirtualMachine machine) =>
@@ -139,7 +146,9 @@ namespace Microsoft.HyperV.PowerShell.Commands
                     .Select(row => (LabObject)LabObject.Convert(row, VMComponentObject.Parts[Subject].Type))
                     .ToList();
 
-        /// <summary>Returns the parts that were passed, or those of the given VMs that the other parameters select.</summary>
+        /// <summary>
+        /// Returns the parts that were passed, or those of the given VMs that the other parameters select.
+        /// </summary>
         protected List<(VirtualMachine Machine, LabObject Part)> Selected()
         {
             var found = new List<(VirtualMachine, LabObject)>();

@@ -1,4 +1,5 @@
-// The cmdlets for the Hyper-V settings of a host. The cluster database has no place for these, so they are kept with the drives.
+// The cmdlets for the Hyper-V settings of a host. The cluster database has no place for these, so they are kept with
+// the drives.
 using System;
 using System.IO;
 using System.Linq;

@@ -10,7 +10,9 @@ using HvCluster;
 
 namespace Microsoft.HyperV.PowerShell.Commands;
 
-/// <summary>The parameters of an import, with full paths. A compatibility report carries them from Compare-VM to Import-VM.</summary>
+/// <summary>
+/// The parameters of an import, with full paths. A compatibility report carries them from Compare-VM to Import-VM.
+/// </summary>
 public sealed record ImportRequest(
     string Host,
     string File,
@@ -29,7 +31,9 @@ public abstract class ImportCmdlet : VMCmdlet
     const int MissingSwitch = 33012,
         MissingDisk = 40010;
 
-    /// <summary>Outputs what `work` returns for the report or for each host, given the request and the configuration.</summary>
+    /// <summary>
+    /// Outputs what `work` returns for the report or for each host, given the request and the configuration.
+    /// </summary>
     protected void EachRequest(Func<ImportRequest, JsonNode, object> work)
     {
         object Run(ImportRequest request) => ShouldProcess(request.File) ? work(request, Read(request)) : null;
@@ -102,7 +106,10 @@ public abstract class ImportCmdlet : VMCmdlet
         );
     }
 
-    /// <summary>Returns the settings of the devices of one kind that have a value for `key`. The drive from which the VM boots is first.</summary>
+    /// <summary>
+    /// Returns the settings of the devices of one kind that have a value for `key`. The drive from which the VM boots
+    /// is first.
+    /// </summary>
     protected static List<JsonNode> Devices(JsonNode configuration, string kind, string key) =>
         configuration["devices"]
             .AsObject()
@@ -111,7 +118,10 @@ public abstract class ImportCmdlet : VMCmdlet
             .Select(device => device.Value)
             .ToList();
 
-    /// <summary>Returns where a disk and its parents are now: with the configuration, or else at their old paths. A missing one is null.</summary>
+    /// <summary>
+    /// Returns where a disk and its parents are now: with the configuration, or else at their old paths. A missing one
+    /// is null.
+    /// </summary>
     protected List<string> FindDisk(ImportRequest request, string oldPath)
     {
         var chain = new List<string>();
@@ -148,7 +158,10 @@ public abstract class ImportCmdlet : VMCmdlet
         throw Invalid($"The chain of parents of '{chain[0]}' is too long.");
     }
 
-    /// <summary>Throws unless a disk is in a folder that the caller has named or, as in Hyper-V, on the lab's drives with its configuration.</summary>
+    /// <summary>
+    /// Throws unless a disk is in a folder that the caller has named or, as in Hyper-V, on the lab's drives with its
+    /// configuration.
+    /// </summary>
     void RequireReachable(ImportRequest request, string disk)
     {
         string local = Local(disk, request.Host);
@@ -163,7 +176,9 @@ public abstract class ImportCmdlet : VMCmdlet
         );
     }
 
-    /// <summary>Returns true if a real path is below `folder`, with no symbolic link on the way but a host's C:\ClusterStorage.</summary>
+    /// <summary>
+    /// Returns true if a real path is below `folder`, with no symbolic link on the way but a host's C:\ClusterStorage.
+    /// </summary>
     static bool IsInside(string local, string folder)
     {
         static bool IsClusterStorage(string path) =>
@@ -276,7 +291,9 @@ partial class ImportVM
             }
         );
 
-    /// <summary>Returns the lab's entry if the request is for an unregistered VM itself, and not for a copy or an export of it.</summary>
+    /// <summary>
+    /// Returns the lab's entry if the request is for an unregistered VM itself, and not for a copy or an export of it.
+    /// </summary>
     LabFiles.Entry Unregistered(ImportRequest request, JsonNode configuration)
     {
         if (request.Copy)
@@ -318,7 +335,9 @@ partial class ImportVM
         return Named(name, request.Host);
     }
 
-    /// <summary>Prepares the disks, noting the source of each copy in `copies`. Creates the VM, and returns its name.</summary>
+    /// <summary>
+    /// Prepares the disks, noting the source of each copy in `copies`. Creates the VM, and returns its name.
+    /// </summary>
     string Create(ImportRequest request, JsonNode configuration, Dictionary<string, string> copies)
     {
         var drives = Devices(configuration, "HardDrive", "Path");

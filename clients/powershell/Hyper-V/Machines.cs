@@ -218,7 +218,9 @@ partial class MoveVM
         });
 }
 
-/// <summary>A cmdlet that changes the state of VMs. Its `settings` name the action, which a switch may replace.</summary>
+/// <summary>
+/// A cmdlet that changes the state of VMs. Its `settings` name the action, which a switch may replace.
+/// </summary>
 public abstract class PowerCmdlet : VMCmdlet
 {
     protected override void Run() => EachMachine(machine => Power(machine));

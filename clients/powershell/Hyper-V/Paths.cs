@@ -11,7 +11,9 @@ partial class VMCmdlet
 {
     readonly List<string> external = [];
 
-    /// <summary>Returns the full Windows path for a parameter. A path outside the lab's drives stays a real one.</summary>
+    /// <summary>
+    /// Returns the full Windows path for a parameter. A path outside the lab's drives stays a real one.
+    /// </summary>
     protected string Full(string path)
     {
         string extension = System.IO.Path.GetExtension(path).ToLowerInvariant();
@@ -41,7 +43,10 @@ partial class VMCmdlet
         }
     }
 
-    /// <summary>Returns the real path of a file or folder as `host` finds it. Throws if its drive, volume or share is unavailable.</summary>
+    /// <summary>
+    /// Returns the real path of a file or folder as `host` finds it. Throws if its drive, volume or share is
+    /// unavailable.
+    /// </summary>
     protected string Local(string path, string host)
     {
         try
@@ -54,7 +59,10 @@ partial class VMCmdlet
         }
     }
 
-    /// <summary>Runs `change`, after which the external disks that a VM has lost, or has failed to get, are ordinary files again.</summary>
+    /// <summary>
+    /// Runs `change`, after which the external disks that a VM has lost, or has failed to get, are ordinary files
+    /// again.
+    /// </summary>
     protected void ChangeDisks(string name, System.Action change)
     {
         LabFiles.TryUpdate(Lab.Node);
@@ -101,7 +109,10 @@ partial class VMCmdlet
     protected static LabException Exists(string path) =>
         new($"'{path}': The file exists. (0x80070050)", "ObjectExists", ErrorCategory.ResourceExists);
 
-    /// <summary>Returns the real path for a new disk file, whose folder it creates. Throws if the path is taken or not that of a disk.</summary>
+    /// <summary>
+    /// Returns the real path for a new disk file, whose folder it creates. Throws if the path is taken or not that of a
+    /// disk.
+    /// </summary>
     protected string NewDiskFile(string path, string host)
     {
         if (!VirtualDisk.HasExtension(path))
@@ -114,10 +125,14 @@ partial class VMCmdlet
         return local;
     }
 
-    /// <summary>Describes a disk file and checks its parents. Throws if one of them is missing, damaged or replaced.</summary>
+    /// <summary>
+    /// Describes a disk file and checks its parents. Throws if one of them is missing, damaged or replaced.
+    /// </summary>
     protected VirtualDisk OpenDisk(string path, string host) => ChainAt(path, host).Open()[0].Disk;
 
-    /// <summary>Reads the disk file that a parameter names, and none of its parents. Throws if it is missing or damaged.</summary>
+    /// <summary>
+    /// Reads the disk file that a parameter names, and none of its parents. Throws if it is missing or damaged.
+    /// </summary>
     protected DiskChain ChainAt(string path, string host)
     {
         string local = Local(path, host);

@@ -31,7 +31,9 @@ namespace Microsoft.HyperV.PowerShell
 
 namespace Microsoft.HyperV.PowerShell.Commands
 {
-    /// <summary>The base of this module's cmdlets: which VMs they act on, and how they report results and errors.</summary>
+    /// <summary>
+    /// The base of this module's cmdlets: which VMs they act on, and how they report results and errors.
+    /// </summary>
     public abstract partial class VMCmdlet : HostCmdlet
     {
         static readonly string[] Targets =
@@ -50,13 +52,19 @@ namespace Microsoft.HyperV.PowerShell.Commands
             "VMIntegrationService",
         };
 
-        /// <summary>The part of a VM that the cmdlet is for, such as Memory. Generated from `settings` in the table.</summary>
+        /// <summary>
+        /// The part of a VM that the cmdlet is for, such as Memory. Generated from `settings` in the table.
+        /// </summary>
         protected virtual string Subject => "";
 
-        /// <summary>The key that each parameter sets, with ":VALUE" if the value is fixed. Generated from `settings`.</summary>
+        /// <summary>
+        /// The key that each parameter sets, with ":VALUE" if the value is fixed. Generated from `settings`.
+        /// </summary>
         protected virtual (string Parameter, string Key)[] Settings => [];
 
-        /// <summary>The VMs, names or parts of VMs that the cmdlet was given, or null. -Name counts if the noun is VM.</summary>
+        /// <summary>
+        /// The VMs, names or parts of VMs that the cmdlet was given, or null. -Name counts if the noun is VM.
+        /// </summary>
         protected object Given =>
             Targets.Select(Bound).FirstOrDefault(each => each != null) ?? (
                 MyInvocation.MyCommand.Name.Split('-')[1] is "VM" or "VMStorage" ? Bound("Name") : null
@@ -143,7 +151,9 @@ namespace Microsoft.HyperV.PowerShell.Commands
 
         protected object Passed(object result) => IsOn("Passthru") ? result : null;
 
-        /// <summary>Runs `work` for each VM that the user confirms, and outputs its result if -Passthru is given.</summary>
+        /// <summary>
+        /// Runs `work` for each VM that the user confirms, and outputs its result if -Passthru is given.
+        /// </summary>
         protected void EachMachine(Func<VirtualMachine, VirtualMachine> work)
         {
             foreach (var machine in Machines.Where(each => ShouldProcess(each.Name)))
@@ -157,7 +167,9 @@ namespace Microsoft.HyperV.PowerShell.Commands
                 return machine;
             });
 
-        /// <summary>Returns the VMs for names, ids, VMs, their parts and cluster objects. Reports those that are missing.</summary>
+        /// <summary>
+        /// Returns the VMs for names, ids, VMs, their parts and cluster objects. Reports those that are missing.
+        /// </summary>
         protected List<VirtualMachine> Find(object given)
         {
             var found = new List<VirtualMachine>();

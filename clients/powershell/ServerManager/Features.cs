@@ -23,7 +23,9 @@ partial class GetWindowsFeatureCommand
         });
 }
 
-/// <summary>The result of Install-WindowsFeature. `FeatureResult` has the features that were not installed before.</summary>
+/// <summary>
+/// The result of Install-WindowsFeature. `FeatureResult` has the features that were not installed before.
+/// </summary>
 partial class FeatureOperationResult
 {
     public bool Success => true;

@@ -6,13 +6,17 @@ using Microsoft.Management.Infrastructure.CimCmdlets;
 
 namespace HvCluster.Storage;
 
-/// <summary>The base of cmdlets that change the disk behind an instance of MSFT_Disk, MSFT_Partition or MSFT_Volume.</summary>
+/// <summary>
+/// The base of cmdlets that change the disk behind an instance of MSFT_Disk, MSFT_Partition or MSFT_Volume.
+/// </summary>
 public abstract class DiskCmdlet : HostCmdlet
 {
     protected override string ErrorId(uint code) =>
         code is >= 40000 and < 60000 ? $"StorageWMI {code}" : base.ErrorId(code);
 
-    /// <summary>Runs `work` for each instance in `input`, or without input for each T whose `property` is one of `values`.</summary>
+    /// <summary>
+    /// Runs `work` for each instance in `input`, or without input for each T whose `property` is one of `values`.
+    /// </summary>
     protected void EachTarget<T>(object input, string property, object values, Action<PSObject> work)
     {
         foreach (var instance in Items(input).Select(PSObject.AsPSObject))

@@ -121,7 +121,9 @@ partial class GetWinEventCommand
         return filter;
     }
 
-    /// <summary>Reports the logs and providers of a filter that the host lacks. Returns false if none is left.</summary>
+    /// <summary>
+    /// Reports the logs and providers of a filter that the host lacks. Returns false if none is left.
+    /// </summary>
     bool HasLogs(string host, Hashtable filter)
     {
         var providers = Logs(host, null).SelectMany(each => each.ProviderNames).ToList();

@@ -66,8 +66,9 @@ public abstract class ServiceCmdlet : HostCmdlet
             return found;
         try
         {
+            // reports what only Windows has
             Get($"windows/services/{Uri.EscapeDataString(name)}{ViewOn(host)}");
-        } // reports what only Windows has
+        }
         catch (LabException error) when (error.Status == 404) { }
         if (!exact)
             return found;
@@ -95,7 +96,9 @@ public abstract class ServiceCmdlet : HostCmdlet
             );
     }
 
-    /// <summary>Starts a service, and waits for a minute while it is starting. A node without quorum stays in that state.</summary>
+    /// <summary>
+    /// Starts a service, and waits for a minute while it is starting. A node without quorum stays in that state.
+    /// </summary>
     protected void Start(ServiceController service)
     {
         service.Start();

@@ -13,7 +13,9 @@ public static class Reads
         .Select(field => (OpCode)field.GetValue(null))
         .ToDictionary(code => code.Value);
 
-    /// <summary>Returns the names of the methods that Run can reach, such as get_Name, and the strings in its own methods.</summary>
+    /// <summary>
+    /// Returns the names of the methods that Run can reach, such as get_Name, and the strings in its own methods.
+    /// </summary>
     public static HashSet<string> Of(Type cmdlet)
     {
         var found = new HashSet<string>(StringComparer.OrdinalIgnoreCase);
