@@ -21,10 +21,12 @@ from model.lab.lab import Assumption, Lab, LabNode
 from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.links.names import describe_links
+from model.links.table import LinkKind
 from model.operations.cluster import require_cluster
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutArray, Fault, HideLun, KillArray, KillBus, KillProcess, KillWitness, target_of
+from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess, target_of
 from model.scenario.link_changes import cuts_of
+from model.scenario.targets import ARRAY, BUS, WITNESS
 from model.storage.volume_resource import DOWN_STATES
 from model.values import replace
 from orchestrator.driver.state import ProcessState
@@ -35,12 +37,8 @@ from orchestrator.operate.storage import luns
 if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosResult
 
-SERVICE_FAULTS: Final = {
-    **{f"bus-{bus}": KillBus(bus) for bus in BUS_LETTERS},
-    "witness": KillWitness(),
-    "san": KillArray(),
-}
-"""The fault that stops each process other than a node."""
+SERVICES: Final = (*(BUS + bus for bus in BUS_LETTERS), WITNESS, ARRAY)
+"""The processes other than nodes that a simulation has."""
 
 
 async def read_running_lab(observer: Observer) -> tuple[Lab, StartState]:
@@ -169,9 +167,9 @@ def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Action]:
         if volume.redirected:
             yield Submit(op.RedirectVolume(volume.name))
     if "witness" in stopped:  # before the nodes, because the last two of them may keep quorum only in this order
-        yield SERVICE_FAULTS["witness"]
+        yield KillProcess(WITNESS)
     yield from (KillProcess(row.name) for row in rows if row.id not in up)
-    yield from (fault for name, fault in SERVICE_FAULTS.items() if name in stopped and name != "witness")
+    yield from (KillProcess(name) for name in SERVICES if name in stopped and name != WITNESS)
     cluster = snapshot.definition
     used = {
         cluster.witness_lun,
@@ -183,4 +181,4 @@ def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Action]:
     yield from (HideLun(lun=lun) for lun in masked)
     for row in (row for row in rows if row.id in up and "san" not in stopped):
         paths = snapshot.replies[row.id].paths
-        yield from (CutArray(row.name, link=p.name) for p in paths if p.transport and not p.up)
+        yield from (CutLinks.of(row.name, LinkKind.ARRAY, p.name) for p in paths if p.transport and not p.up)

@@ -9,9 +9,11 @@ from typing import Final, TypeAlias
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.lab.lab import Lab
+from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_domains import RACK, SITE, domains, expand
-from model.scenario.faults import CutArray, CutLinks, CutNetwork, Fault, HideLun, KillArray, KillBus, KillProcess
+from model.scenario.fault_domains import domains
+from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess
+from model.scenario.targets import ARRAY, BUS, RACK, SITE
 from model.storage.space import initial_space
 
 from .real_cluster import consequences, failed_parts, network_failures, witness_fault, witness_name
@@ -72,7 +74,7 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
     if cluster.has_witness:
         yield FailureKind.WITNESS, witness_name(lab), [witness_fault(lab)]
     if lab.pool is None:
-        yield FailureKind.ARRAY, "SAN", [KillArray()]
+        yield FailureKind.ARRAY, "SAN", [KillProcess(ARRAY)]
     for volume in cluster.volumes:
         yield FailureKind.VOLUME, volume.name, [HideLun(lun=volume.lun)]
     for volume in cluster.volumes:
@@ -82,15 +84,15 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
             faults = [Submit(op.FillVolume(volume.name))] if space.overcommitted else []
             yield FailureKind.GROWTH, volume.name, faults
     for name, buses in network_failures(lab).items():
-        yield FailureKind.NETWORK, name, map(KillBus, buses)
+        yield FailureKind.NETWORK, name, [KillProcess(BUS + bus) for bus in buses]
     for network in cluster.networks:
-        yield FailureKind.NETWORK, network, (CutNetwork(host, link=network) for host in hosts)
+        yield FailureKind.NETWORK, network, (CutLinks.of(host, LinkKind.NETWORK, network) for host in hosts)
     if lab.pool is None:
         initiators = list(hosts)
         if lab.guests:
             initiators += [node.name for node in lab.guests[0].nodes]
         for path in cluster.paths:
-            yield FailureKind.PATH, path, [CutArray(name, link=path) for name in initiators]
+            yield FailureKind.PATH, path, [CutLinks.of(name, LinkKind.ARRAY, path) for name in initiators]
     for host in hosts:
         yield FailureKind.DRAIN, host, [Submit(op.Pause(host, drain=True))]
 
@@ -105,7 +107,7 @@ def _domain_failures(cluster: ClusterDefinition) -> Iterator[tuple[FailureKind, 
             yield FailureKind.RACK, name.removeprefix(RACK), [KillProcess(name)]
     for one, other in combinations(sites, 2):
         cut = CutLinks(one, links=(other,))
-        if expand(cluster, cut):
+        if cut.parts(cluster):
             yield FailureKind.LINK, f"{known[one].site}-{known[other].site}", [cut]
 
 
@@ -153,5 +155,5 @@ def elementary(cluster: ClusterDefinition, faults: Iterable[Action]) -> list[Fau
     parts: list[Fault] = []
     for fault in faults:
         if isinstance(fault, Fault):
-            parts += expand(cluster, fault)
+            parts += fault.parts(cluster)
     return parts

@@ -18,9 +18,9 @@ from typing import Final, Literal
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutRoutes, CutWitness, Fault, KillProcess
-from model.values import replace
+from model.scenario.faults import CutLinks, Fault, KillProcess, TargetedFault
 
 from .cases import Catalogue, elementary
 from .result import Condition, FailureCase, FailureKind, PairOrder
@@ -33,7 +33,6 @@ DRAIN_HEAD_START_S: Final = 0.2
 """How long a drain runs before a second failure. Its first migration takes longer."""
 
 _WEIGHTS: Final[tuple[Literal[0, 1], ...]] = (0, 1)
-_CUTS: Final = (CutRoutes, CutWitness)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,14 +60,13 @@ def stages_of(
         return stages
     *before, last = stages
     parts = elementary(cluster, last.faults)
-    silencing = (KillProcess, CutRoutes)
-    late = [part for part in parts if isinstance(part, silencing) and part.target not in early]
+    silencing = [part for part in parts if isinstance(part, TargetedFault) and (_killed([part]) or _peers(part))]
+    late = [part for part in silencing if part.target not in early]
     ahead = [part for part in parts if part not in late]
     for part in late:  # an early host may be at the far end of a cut link
-        if isinstance(part, CutRoutes):
-            side = tuple(name for name in part.side if name in early)
-            if side:
-                ahead.append(replace(part, side=side))
+        side = [name for name in _peers(part) if name in early]
+        if side:
+            ahead.append(CutLinks.of(part.target, LinkKind.ROUTE, *side))
     gap_s = GAP_DELAYS * cluster.properties.same_subnet_delay_ms / 1000
     return [*before, FaultStage(tuple(dict.fromkeys(ahead)), gap_s), FaultStage(tuple(late))]
 
@@ -81,12 +79,12 @@ def detection_orders(
     A host is lost if it dies, or if it is cut off from `leader`, the node that leads in the end.
     """
     faults = elementary(cluster, stages_of(cluster, catalogue, case, ())[-1].faults)
-    cuts = [fault for fault in faults if isinstance(fault, CutRoutes)]
+    cuts = [fault for fault in faults if isinstance(fault, CutLinks)]
     apart: list[str] = []
     for cut in cuts:
         if cut.target == leader:
-            apart += cut.side
-    apart += [cut.target for cut in cuts if leader in cut.side]
+            apart += _peers(cut)
+    apart += [cut.target for cut in cuts if leader in _peers(cut)]
     lost = list(dict.fromkeys([*_killed(faults), *apart]))
     if len(lost) < 2:
         return []
@@ -106,7 +104,7 @@ def setups(
     faults = list(chain.from_iterable(faults_by_part))
     lost = set(_killed(faults))
     sites = {node.name: node.site for node in cluster.nodes}
-    cuts_links = any(isinstance(fault, _CUTS) for fault in faults)
+    cuts_links = any(fault.category in ("cut-route", "cut-witness") for fault in faults)
     # A leader in another site takes longer to miss a host.
     detection_varies = bool(lost) and len(set(sites.values())) > 1
     site_matters = cuts_links or detection_varies
@@ -169,4 +167,10 @@ def drained_by(actions: Iterable[Action]) -> list[str]:
 
 
 def _killed(faults: Sequence[Fault]) -> list[str]:
-    return list(dict.fromkeys(fault.target for fault in faults if isinstance(fault, KillProcess)))
+    hosts = [fault.target for fault in faults if isinstance(fault, KillProcess) and fault.nodes()]
+    return list(dict.fromkeys(hosts))
+
+
+def _peers(fault: Fault) -> tuple[str, ...]:
+    """Return the hosts that a fault cuts its target off from."""
+    return fault.ends(LinkKind.ROUTE) if isinstance(fault, CutLinks) else ()

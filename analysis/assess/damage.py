@@ -8,22 +8,12 @@ from dataclasses import dataclass, field
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.links.carried import lost_links
+from model.links.names import link_kind
 from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_domains import expand
-from model.scenario.faults import (
-    CutArray,
-    CutNetwork,
-    CutRoutes,
-    CutWitness,
-    Fault,
-    HideLun,
-    KillArray,
-    KillBus,
-    KillProcess,
-    KillWitness,
-)
+from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess
 from model.scenario.link_changes import cuts_of
+from model.scenario.targets import BUS, WITNESS, TargetKind
 
 
 class NeedsSimulation(Exception):
@@ -46,7 +36,7 @@ class ClusterDamage:
     buses: set[str] = field(default_factory=set)
     masked_luns: set[int] = field(default_factory=set)
     full_volumes: set[str] = field(default_factory=set)
-    cuts: list[Fault] = field(default_factory=list)
+    cuts: list[CutLinks] = field(default_factory=list)
     cut_paths: dict[str, set[str]] = field(default_factory=dict)
     cut_networks: dict[str, set[str]] = field(default_factory=dict)
     quorum_changed: bool = False
@@ -62,7 +52,7 @@ class ClusterDamage:
             if isinstance(action, Submit):
                 found += self._operation(action)
             elif isinstance(action, Fault):
-                found += (kept for fault in expand(self.cluster, action) for kept in self._fault(fault))
+                found += (kept for fault in action.parts(self.cluster) for kept in self._fault(fault))
             else:
                 raise NeedsSimulation
         if self.drains and not self.all_buses_lost and not self._migrates_at_usual_speed():
@@ -92,28 +82,45 @@ class ClusterDamage:
 
     def _fault(self, fault: Fault) -> list[Fault]:
         match fault:
-            case KillProcess():
-                self.killed.add(fault.target)
-            case KillWitness():
-                self.witness_killed = True
-            case KillArray():
-                self.array_killed = True
+            case KillProcess(at_effect=0, lose_cache=False):
+                return self._kill(fault)
             case HideLun():
                 self.masked_luns.add(fault.lun)
                 return [fault] if fault.lun == self.cluster.witness_lun else []
-            case KillBus():
-                return self._lose_bus(fault.target)
-            case CutRoutes() | CutWitness():
-                self.cuts.append(fault)
-            case CutArray() if fault.link in self.cluster.paths:
-                self.cut_paths.setdefault(fault.target, set()).add(fault.link)
-                return [] if self.paths_of(fault.target) else [CutArray(fault.target, link="A")]
-            case CutNetwork() if fault.link:
-                self.cut_networks.setdefault(fault.target, set()).add(fault.link)
-                return []
+            case CutLinks():
+                return self._cut(fault)
+            case _:
+                raise NeedsSimulation
+
+    def _kill(self, fault: KillProcess) -> list[Fault]:
+        match fault.target_kind:
+            case TargetKind.NODE:
+                self.killed.add(fault.target)
+            case TargetKind.WITNESS:
+                self.witness_killed = True
+            case TargetKind.ARRAY:
+                self.array_killed = True
+            case TargetKind.BUS:
+                return self._lose_bus(fault.target.removeprefix(BUS))
             case _:
                 raise NeedsSimulation
         return [fault]
+
+    def _cut(self, fault: CutLinks) -> list[Fault]:
+        host = fault.target
+        kinds = set(map(link_kind, fault.links))
+        if kinds in ({LinkKind.ROUTE}, {LinkKind.WITNESS}):
+            self.cuts.append(fault)
+            return [fault]
+        paths = fault.ends(LinkKind.ARRAY)
+        if kinds == {LinkKind.ARRAY} and set(paths).issubset(self.cluster.paths):
+            self.cut_paths.setdefault(host, set()).update(paths)
+            return [] if self.paths_of(host) else [CutLinks.of(host, LinkKind.ARRAY, "A")]
+        networks = fault.ends(LinkKind.NETWORK)
+        if kinds == {LinkKind.NETWORK} and all(networks):
+            self.cut_networks.setdefault(host, set()).update(networks)
+            return []
+        raise NeedsSimulation
 
     def _lose_bus(self, bus: str) -> list[Fault]:
         cluster = self.cluster
@@ -129,9 +136,9 @@ class ClusterDamage:
                     (cut,) = cuts_of(cluster, LinkRule(node.id, link.kind, (link.end,)))
                     found += self._fault(cut)
             elif cluster.file_witness is not None:  # no host reaches it, which is the same as if it had failed
-                found += self._fault(KillWitness())
+                found += self._fault(KillProcess(WITNESS))
         if self.all_buses_lost:
-            found += map(KillBus, cluster.enabled_buses)
+            found += [KillProcess(BUS + enabled) for enabled in cluster.enabled_buses]
         return found
 
     def paths_of(self, host: str) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Set
 from dataclasses import dataclass
 
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import CutRoutes, CutWitness
+from model.links.table import LinkKind
 
 from .damage import ClusterDamage
 
@@ -28,7 +28,7 @@ def partitions_of(damage: ClusterDamage) -> list[Partition] | None:
         return None
 
     if cluster.witness_lun is None:
-        without_witness = {cut.target for cut in damage.cuts if isinstance(cut, CutWitness)}
+        without_witness = {cut.target for cut in damage.cuts if cut.ends(LinkKind.WITNESS)}
     else:
         without_witness = {name for name in running if not damage.paths_of(name)}
     witness_works = cluster.has_witness and not damage.witness_lost
@@ -47,11 +47,12 @@ def _sides(damage: ClusterDamage, running: Set[str]) -> list[frozenset[str]] | N
     """Return the sets of hosts that reach each other, or None if they overlap or a cut is not between two sides."""
     reachable = {name: set(running) for name in running}
     for cut in damage.cuts:
-        if not isinstance(cut, CutRoutes) or cut.target not in running:
+        peers = cut.ends(LinkKind.ROUTE)
+        if not peers or cut.target not in running:
             continue
-        if not cut.side or cut.direction != "both":
+        if "" in peers or cut.direction != "both":
             return None
-        for other in running & set(cut.side):
+        for other in running & set(peers):
             reachable[cut.target].discard(other)
             reachable[other].discard(cut.target)
     sides = list(dict.fromkeys(frozenset(hosts) for hosts in reachable.values()))

@@ -11,8 +11,9 @@ from model import operations as op
 from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
 from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_domains import RACK, SITE, domains
-from model.scenario.faults import Fault, HideLun, KillArray, KillBus, KillProcess, KillWitness
+from model.scenario.fault_domains import domains
+from model.scenario.faults import Fault, HideLun, KillProcess
+from model.scenario.targets import ARRAY, BUS, RACK, SITE, WITNESS
 from model.values import replace
 
 from .result import ADAPTER, FailureKind, SingleFailure
@@ -29,7 +30,7 @@ def with_failed_parts(lab: Lab, start: StartState | None) -> StartState | None:
         faults.append(witness_fault(lab))
     faults += [KillProcess(name) for name in failed_hosts]
     faults += [HideLun(lun=lun) for lun in lab.failed_luns]
-    faults += [KillBus(bus) for bus in lab.failed_buses]
+    faults += [KillProcess(BUS + bus) for bus in lab.failed_buses]
     faults += consequences(lab, ())
     if not faults:
         return None
@@ -76,19 +77,19 @@ def witness_name(lab: Lab) -> str:
 def witness_fault(lab: Lab) -> Fault:
     """Return the fault that makes the lab's witness fail."""
     if lab.witness_lun is None:
-        return KillWitness()
+        return KillProcess(WITNESS)
     return HideLun(lun=lab.witness_lun)
 
 
 def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]:
     """Yield the faults of everything that depends on the parts in `failures` and on those that have failed already."""
     if lab.witness_server and not killed_by(lab, failures).isdisjoint(witness_hosts(lab)):
-        yield KillWitness()
+        yield KillProcess(WITNESS)
     if lab.pool is not None and lab.pool.redundancy is not None:
         # A pool may keep its copies in different racks or sites, so their hosts do not count here.
         hosts = _targets([*failed_parts(lab), *failures], FailureKind.HOST)
         if len(hosts) > pool_tolerance(lab):
-            yield KillArray()
+            yield KillProcess(ARRAY)
 
 
 def isolates_hosts(lab: Lab, failures: Sequence[SingleFailure]) -> bool:

@@ -14,8 +14,9 @@ from model.lab.scenario_file import Scenario
 from model.links.carried import lost_links
 from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutNetwork, KillBus
+from model.scenario.faults import CutLinks, target_of
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
+from model.scenario.targets import BUS
 from model.values import replace
 
 from .cases import catalogue_of, catalogue_of_case, elementary
@@ -56,8 +57,10 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
             steps[-1] = replace(steps[-1], wait_s=wait_s)
 
     first_faults = elementary(cluster, stages[0].faults)
-    cut_networks = {fault.link for fault in first_faults if isinstance(fault, CutNetwork)}
-    killed_buses = [fault.target for fault in first_faults if isinstance(fault, KillBus)]
+    cut_networks: set[str] = set()
+    for fault in first_faults:
+        cut_networks.update(fault.ends(LinkKind.NETWORK) if isinstance(fault, CutLinks) else ())
+    killed_buses = [target_of(fault).removeprefix(BUS) for fault in first_faults if fault.category == "kill-bus"]
     carried = lost_links(cluster.cluster_networks, killed_buses)
     cut_networks.update(link.end for link in carried if link.kind is LinkKind.NETWORK)
     expected = _expectation(lab, outcome, cut_networks)

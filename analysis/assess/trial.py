@@ -14,7 +14,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.history.facts import Fact
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import LINK_CUTS
+from model.scenario.faults import CutLinks
 from model.values import replace
 from sim.faults.injector import NotElected
 from sim.faults.schedule import ScheduledAction
@@ -31,7 +31,7 @@ NEVER_S: Final = 1e9
 PLAIN_REQUESTS_EVERY_S: Final = 5.0
 PLAIN_SETUP_S: Final = 30
 """In a plain trial, the time allowed for a change of NodeWeight."""
-_BATCHED: Final = (op.Offline, op.Online, op.Pause, *LINK_CUTS)
+_BATCHED: Final = (op.Offline, op.Online, op.Pause, CutLinks)
 
 
 class NoQuorum(ValueError):
@@ -86,8 +86,9 @@ class Trial:
 
     def set_up(self, faults: Iterable[Action]) -> None:
         """Inject faults, and let the lab settle after each. Adjacent faults of a kind in _BATCHED go in together."""
-        for kind, alike in groupby(faults, lambda fault: fault.kind):
+        for _, alike in groupby(faults, lambda fault: fault.category):
             same = list(alike)
+            kind = same[0].kind
             for batch in [same] if kind in _BATCHED else [[fault] for fault in same]:
                 self._inject(batch)
                 if self._plain and kind is op.SetNode:

@@ -6,14 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, fields
 from typing import Final
 
-from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId
 from model.lab.lab import Lab, LabLun
 from model.lab.short_form import LARGE_LUN_BYTES
 from model.scenario.actions import Action
-from model.scenario.faults import CutWitness, KillWitness
 from model.values import replace
 
 from .cases import catalogue_of
@@ -21,7 +19,7 @@ from .result import Assessment, FailureCase, FailureKind, SingleFailure
 from .simulation import simulate
 from .start_state import StartState
 
-_OF_THE_WITNESS: Final = (op.SetQuorum, KillWitness, CutWitness)
+_OF_THE_WITNESS: Final = ("set-quorum", "kill-witness", "cut-witness")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +62,7 @@ class Question:
             return new if new is not None and part.kind is FailureKind.WITNESS else part
 
         def kept(faults: Iterable[Action]) -> tuple[Action, ...]:
-            return tuple(fault for fault in faults if fault.kind not in _OF_THE_WITNESS)
+            return tuple(fault for fault in faults if fault.category not in _OF_THE_WITNESS)
 
         case, start = self.case, self.start
         case = replace(case, first=renamed(case.first), second=case.second and renamed(case.second))

@@ -129,9 +129,8 @@ def _losses(incident: Excerpt, names: dict[str, str]) -> Iterator[_ReplayStep]:
 def _witness_lost(incident: Excerpt) -> Iterator[_ReplayStep]:
     """Yield a step for each failure of a file share witness."""
     if witness_of(incident) == "file-share":
-        yield from (
-            _ReplayStep(cause.at, 'do = "witness_kill"') for cause in incident.causes if cause.name == "witness-lost"
-        )
+        step = 'do = "kill"\ntarget = "witness"'
+        yield from (_ReplayStep(cause.at, step) for cause in incident.causes if cause.name == "witness-lost")
 
 
 def _returns(incident: Excerpt, names: dict[str, str], losses: Sequence[_ReplayStep]) -> Iterator[_ReplayStep]:

@@ -92,6 +92,20 @@ def _into_storage(record: Record, _: str) -> None:
     record.setdefault("storage", {"": {"disks": list(disks.values())}})
 
 
+def _with_repair(record: Record, field: str) -> None:
+    target = record["target"]
+    repairs = {
+        "freeze": ("process", {"do": "thaw", "target": target}),
+        "kill": ("process", {"do": "start", "target": target}),
+        "mask_lun": ("stored", {"do": "unmask_lun", "lun": int(target) if target.isdecimal() else 0}),
+        "pause": ("stored", {"do": "resume_guests", "vms": [target]}),
+        "drain": ("operation", {"do": "resume", "name": target}),
+    }
+    if record[field] in repairs:
+        kind, repair = repairs[record[field]]
+        record.update(kind=kind, target=f"{record[field]} {target}", repair=msgspec.json.encode(repair).decode())
+
+
 RENAMED: Final = (
     RenamedType(12, "AddGroup", "PutGroup"),
     RenamedType(12, "SetResource", "SetResourceDesired"),
@@ -113,6 +127,7 @@ STEPS: Final = (
     UpgradeStep(15, "AppliedLab", "to_start", _into_state),
     UpgradeStep(15, "AppliedLab", "copied", _into_storage),
     UpgradeStep(15, "AppliedLab", "to_copy", _into_storage),
+    UpgradeStep(17, "AttackChange", "kind", _with_repair),
 )
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 

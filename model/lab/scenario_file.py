@@ -16,10 +16,10 @@ from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxErro
 from model.operations import NewCluster
 from model.scenario.actions import Submit
 from model.scenario.criteria import CRITERIA_KEYS, Criteria, read_criteria
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import KillProcess, StartAll
+from model.scenario.faults import KillProcess, StartProcess
 from model.scenario.read_steps import LabNames, read_steps
 from model.scenario.scenario import Expectation, ScenarioError, ScenarioStep
+from model.scenario.targets import ALL_NODES, LEADER, OWNER_OF
 
 from . import embedded, lab_file
 from .lab import Lab
@@ -124,7 +124,7 @@ def _host_failure(name: str, lab: Lab) -> Scenario:
     recovered = Expectation(RECOVERY_S, online=groups, moved=groups[:1]) if fails_over else None
     steps: tuple[ScenarioStep, ...] = (
         ScenarioStep(KillProcess(victim), expect=recovered),
-        ScenarioStep(StartAll(), expect=Expectation(RECOVERY_S, healthy=True)),
+        ScenarioStep(StartProcess(ALL_NODES), expect=Expectation(RECOVERY_S, healthy=True)),
     )
     if lab.bare:
         creation = Submit(NewCluster("Cluster1"), retry=True)

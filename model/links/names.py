@@ -60,10 +60,14 @@ def without_docker_names(cluster: ClusterDefinition, links: Iterable[str]) -> It
             yield link
 
 
-def is_link(text: str) -> bool:
-    """Return True if `text` has the form of a node's link, whether or not a cluster has that link."""
+def link_kind(text: str) -> LinkKind | None:
+    """Return the kind of a node's link by its form, whether or not a cluster has it. Return None for other text."""
     name = text.partition(":")[0].lower()
-    return name in (*_KINDS, _STORAGE, *_OF_CLIENTS) or name.startswith(_OF_BUSES)
+    if name == _STORAGE:
+        return LinkKind.ARRAY
+    if name in _OF_CLIENTS:
+        return LinkKind.NETWORK
+    return LinkKind.BUS if name.startswith(_OF_BUSES) else _KINDS.get(name)
 
 
 def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[str, ...]:

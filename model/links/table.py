@@ -116,12 +116,11 @@ class LinkRule(Value):
 class AttackChangeKind(Enum):
     """The lasting changes that a run makes, in the order in which they are undone."""
 
-    FREEZE = "freeze"
-    KILL = "kill"
+    PROCESS = "process"
     LINKS = "links"
-    HIDE_LUN = "mask_lun"
-    PAUSE_VM = "pause"
-    DRAIN = "drain"
+    STORED = "stored"
+    """A fault that is in the lab's data, such as a hidden LUN or a paused VM."""
+    OPERATION = "operation"
     PROPERTY = "property"
 
 
@@ -129,11 +128,12 @@ class AttackChange(Value):
     """A change that a run has made, or is about to make.
 
     Attributes:
-        target: A process, VM, LUN or property, or the description of a link fault.
+        target: The description of a fault or operation, or the name of a property.
         guests: The name of the guest cluster, or "" for the host cluster.
         original: A property's earlier value.
         links: The links that a link fault acts on.
         value: The value that the run has given a property. Any other is an operator's, and stays.
+        repair: The keys of the step that undoes any other change, as JSON.
     """
 
     kind: AttackChangeKind
@@ -142,23 +142,22 @@ class AttackChange(Value):
     original: int = 0
     links: tuple[LinkRule, ...] = ()
     value: int = 0
+    repair: str = ""
 
     @property
     def is_setting(self) -> bool:
-        """True if the change is in the cluster's database."""
-        return self.kind in (AttackChangeKind.PAUSE_VM, AttackChangeKind.DRAIN, AttackChangeKind.PROPERTY)
+        """True if the change is no fault, but what an operator might have done on purpose."""
+        return self.kind in (AttackChangeKind.OPERATION, AttackChangeKind.PROPERTY)
 
     @property
     def outlives_processes(self) -> bool:
-        return self.is_setting or self.kind is AttackChangeKind.HIDE_LUN
+        return self.kind not in (AttackChangeKind.PROCESS, AttackChangeKind.LINKS)
 
     def __str__(self) -> str:
         where = f" in {self.guests}" if self.guests else ""
         if self.kind is AttackChangeKind.PROPERTY:
             return f"set {self.target}{where} (it was {self.original})"
-        if self.kind is AttackChangeKind.LINKS:
-            return f"{self.target}{where}"
-        return f"{self.kind.value} {self.target}{where}"
+        return f"{self.target}{where}"
 
 
 class AttackRecord(Value):

@@ -70,7 +70,7 @@ class Ref(Enum):
     PROCESS_OR_DOMAIN = auto()
     NODE_OR_DOMAIN = auto()
     LINK = auto()
-    BUS = auto()
+    LUN = auto()
     PATH = auto()
     GUESTS = auto()
     """A VM, or a word that stands for several."""

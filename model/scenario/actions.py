@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, TypeAlias
 
+from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.operations import OPERATIONS, Operation, Ref
 from model.values import Value, replace
 
-from .fault_fields import LEADER, OWNER_OF, ROLE_TARGETS
-from .faults import FAULTS, Fault
+from .faults import FAULTS, Fault, Loss, StartProcess
+from .targets import LEADER, is_role
 
 
 class Submit(Value):
@@ -27,6 +29,11 @@ class Submit(Value):
     @property
     def kind(self) -> type[Operation]:
         return type(self.operation)
+
+    @property
+    def category(self) -> str:
+        """What a history calls it; see `Fault.category`."""
+        return "drain" if isinstance(self.operation, op.Pause) and self.operation.drain else self.operation.NAME
 
     @property
     def receiver(self) -> str:
@@ -51,6 +58,30 @@ class Submit(Value):
             changes[field.name] = tuple(names.get(n, n) for n in old) if field.type is tuple else names.get(old, old)
         return replace(self, operation=replace(self.operation, **changes))
 
+    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+        """Return the outage that the operation accounts for; see `Fault.takes_away`."""
+        return Loss(group=self.operation.vm if isinstance(self.operation, op.Move) else "")
+
+    def repair(self) -> Action | None:
+        """Return what puts back into service what the operation takes out of it, or None."""
+        match self.operation:
+            case op.Stop(name) | op.Shutdown(name):
+                return StartProcess(name)
+            case op.Pause(name):
+                return Submit(op.Resume(name))
+            case op.RemoveNode(name):
+                return Submit(op.AddNode(name))
+            case op.Offline(name, kind):
+                return Submit(op.Online(name, kind), retry=self.retry)
+            case op.OfflineVolume(volume):
+                return Submit(op.OnlineVolume(volume))
+            case op.RedirectVolume(volume, True):
+                return Submit(op.RedirectVolume(volume, redirected=False))
+            case op.FillVolume(volume):
+                return Submit(op.CleanVolume(volume))
+            case _:
+                return None
+
 
 Action: TypeAlias = Fault | Submit
 ActionKind: TypeAlias = type[Fault] | type[Operation]
@@ -66,11 +97,6 @@ KINDS: Final[dict[str, ActionKind]] = {name_of(kind): kind for kind in _ALL_KIND
 """Every fault and operation, by `name_of`."""
 
 
-def is_role(name: str) -> bool:
-    """Return True if a name stands for whichever node has a role."""
-    return name in ROLE_TARGETS or name.startswith(OWNER_OF)
-
-
 def keys_of(action: Action) -> dict[str, Any]:
     """Return the keys of a step in a scenario file, except those that have their default."""
     if isinstance(action, Submit):
@@ -79,10 +105,27 @@ def keys_of(action: Action) -> dict[str, Any]:
     return {"do": name_of(action.kind), **action.values()}
 
 
+def action_of(keys: Mapping[str, Any]) -> Action:
+    """Return the fault or operation for the result of `keys_of`. Raises KeyError or Failure USAGE."""
+    values = dict(keys)
+    kind = KINDS[values.pop("do")]
+    if issubclass(kind, Fault):
+        return kind.from_values(values)
+    via = values.pop("via", "")
+    retry = values.pop("retry", False)
+    return Submit(kind.from_values(values), via, retry)
+
+
 def describe_action(action: Action) -> str:
-    """Describe a fault or operation in the terms of a scenario file, such as "kill HyperV-1" or "move vm=D1"."""
+    """Describe a fault or operation in the words of a step, such as "cut HyperV-1 bus:A" or "move name=D1"."""
+    if isinstance(action, Fault):
+        keys = {"do": action.NAME, **action.values()}
+        arguments: tuple[str, ...] = ("do", "target", "links", "vms")
+    else:
+        keys = keys_of(action)
+        arguments = ("do", "target")
     words = []
-    for key, value in keys_of(action).items():
-        text = ",".join(value) if isinstance(value, tuple) else f"{value:g}" if isinstance(value, float) else str(value)
-        words.append(text if key in ("do", "target") else f"{key}={text}")
+    for key, value in keys.items():
+        items = value if isinstance(value, tuple) else (f"{value:g}" if isinstance(value, float) else str(value),)
+        words.append(" ".join(items) if key in arguments else f"{key}={','.join(items)}")
     return " ".join(words)

@@ -8,16 +8,25 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.vocabulary import ResourceState
+from model.errors import Exit, Failure
+from model.scenario.actions import Submit
 from model.status.view import VolumeView
 from model.values import replace
 
 from .actions import Action, describe_action
-from .fault_fields import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF
-from .faults import Fault, RepairAll
+from .faults import Fault, PartitionNodes, RepairAll
 from .scenario import Expectation
+from .targets import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF
 
 RETRIED_CODES: Final = frozenset({"no-path", "busy"})
 """The refusals after which a step with `retry` sends its operation again, as a new request."""
+
+
+class NoSuchRole(Failure):
+    """No node has the role that a step names, such as "leader", but a node may take it on later."""
+
+    def __init__(self, role: str) -> None:
+        super().__init__(Exit.NOT_FOUND, f"no node is currently '{role}'", "wait for it in an earlier step")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,24 +45,31 @@ class NodeRoles:
     witness_holder: str
     owners: Mapping[str, str]
 
-    def resolve(self, target: str, taken: Collection[str] = ()) -> str:
-        """Return the node name for a fault's target, or "" if no node has that role. Other names are returned as is.
+    def node(self, target: str, taken: Collection[str] = ()) -> str:
+        """Return the name of the node with a role. Other names are returned as they are. Raises NoSuchRole.
 
-        If the node is in `taken`, return another node instead, preferably a running one. This way, one side of a
-        partition has as many nodes as the scenario lists, even if two of the listed roles resolve to the same node.
+        If the node is in `taken`, return another node instead, preferably a running one.
         """
         follower = next((name for name in self.running if name != self.leader), "")
         found = {LEADER: self.leader, A_FOLLOWER: follower, HOLDER: self.witness_holder}.get(target, target)
         if target.startswith(OWNER_OF):
             found = self.owners.get(target.removeprefix(OWNER_OF), "")
         if found in taken:
-            return next((name for name in (*self.running, *self.nodes) if name not in taken), "")
+            found = next((name for name in (*self.running, *self.nodes) if name not in taken), "")
+        if not found:
+            raise NoSuchRole(target)
         return found
 
-
-def no_such_role(target: str) -> str:
-    """Return the error message for a role that no node has."""
-    return f"no node is currently '{target}'"
+    def resolved(self, action: Action) -> Action:
+        """Return a fault or operation with node names in place of its roles. Raises NoSuchRole."""
+        if isinstance(action, Submit):
+            return action.renamed({role: self.node(role) for role in action.roles()}, op.Ref.NODE)
+        if not isinstance(action, PartitionNodes):
+            return action.renamed({name: self.node(name) for name in action.nodes()})
+        side: list[str] = []
+        for name in action.side:  # a side has as many nodes as it lists, even if one node has two of the roles
+            side.append(self.node(name, taken=side))
+        return PartitionNodes(tuple(side))
 
 
 def no_effect_notes(number: int, action: Action, before: object, after: object) -> list[str]:

@@ -11,79 +11,46 @@ from model.cluster.definition import ClusterDefinition
 from model.errors import Failure
 from model.values import replace
 
-from .actions import Action, ActionKind, Submit
-from .fault_fields import OWNER_OF, StepTarget
-from .faults import (
-    CrashApp,
-    CutArray,
-    CutBuses,
-    CutLinks,
-    CutPeers,
-    CutRoutes,
-    DegradeLinks,
-    Fault,
-    FreezeProcess,
-    HealLinks,
-    KillProcess,
-    PartitionNodes,
-    ThawProcess,
-    side_of,
-    target_of,
-)
-from .link_changes import require_links
+from .actions import Action, Submit
+from .faults import BreakVm, CutLinks, DegradeLinks, Fault, HealLinks, PartitionNodes, RepairAll
 from .scenario import Observation
+from .targets import OWNER_OF
 
-GUEST_ACTIONS: Final[tuple[ActionKind, ...]] = (
-    KillProcess,
-    FreezeProcess,
-    ThawProcess,
-    CutBuses,
-    CutPeers,
-    CutRoutes,
-    CutArray,
-    PartitionNodes,
-    DegradeLinks,
-    HealLinks,
-    CrashApp,
-    op.Pause,
-    op.Resume,
-    op.Move,
-    op.Offline,
-    op.Online,
-)
-"""What a step can do to a guest node itself or to its roles. Other faults and operations act on the node's VM."""
-_OF_NODES: Final = (StepTarget.NODE, StepTarget.NAMED_NODE, StepTarget.NODE_OR_ALL)
+NESTED_OPERATIONS: Final[tuple[type[op.Operation], ...]] = (op.Pause, op.Resume, op.Move, op.Offline, op.Online)
+"""What a step can ask of a guest cluster. Other operations act on a node's VM."""
 
 
-def names_guest(action: Action, nodes: Collection[str], roles: Collection[str]) -> bool:
+def names_nested(action: Action, nodes: Collection[str], roles: Collection[str]) -> bool:
     """Return True if a fault or operation names a node or role of the guest cluster."""
     groups: Sequence[str]
     hosts: Sequence[str]
     if isinstance(action, Submit):
-        groups, hosts = action.names(*{*op.Ref} - {op.Ref.NODE, op.Ref.NEW}), action.names(op.Ref.NODE)
+        groups = action.names(*{*op.Ref} - {op.Ref.NODE, op.Ref.NEW})
+        hosts = action.names(op.Ref.NODE)
     else:
-        wanted = action.TARGET
-        groups = [target_of(action)] * (wanted is StepTarget.VM)
-        hosts = side_of(action) if wanted is None else [target_of(action)] * (wanted in _OF_NODES)
+        groups = [action.target] if isinstance(action, BreakVm) else []
+        hosts = action.nodes() if isinstance(action, PartitionNodes) else action.nodes()[:1]
     is_role = any(name in roles for name in groups)
     return is_role or any(name in nodes or name.removeprefix(OWNER_OF) in roles for name in hosts)
 
 
-def targets_guests(action: Action, guests: ClusterDefinition) -> bool:
+def targets_nested(action: Action, nested: ClusterDefinition) -> bool:
     """Return True if a fault or operation applies to the guest cluster."""
-    return names_guest(action, [node.name for node in guests.nodes], [group.name for group in guests.groups])
+    return names_nested(action, [node.name for node in nested.nodes], [group.name for group in nested.groups])
 
 
-def shared_with(fault: Fault, guests: ClusterDefinition) -> Fault | None:
-    """Return what a fault of the shared array or networks does to the guest cluster, or None if it does nothing."""
-    if not isinstance(fault, DegradeLinks | HealLinks) or fault == HealLinks():
-        return fault
+def shared_with(action: Action, nested: ClusterDefinition) -> Fault | None:
+    """Return what a repair or link fault of all hosts also does to the guest cluster, or None."""
+    if isinstance(action, Fault) and action in (RepairAll(), HealLinks()):
+        return action
+    if not isinstance(action, DegradeLinks | HealLinks) or action.target:
+        return None
     links = []
-    for link in () if fault.target else fault.links:
+    for link in action.links:
         with suppress(Failure):  # only the hosts have this link
-            require_links(guests, CutLinks("", (link,)))
+            CutLinks("", (link,)).require_links(nested)
             links.append(link)
-    return replace(fault, links=tuple(links)) if links else None
+    return replace(action, links=tuple(links)) if links else None
 
 
 def merge_observations(hosts: Observation, guests: Observation) -> Observation:

@@ -23,14 +23,15 @@ from model.operations.definition import Field
 from model.storage.location import OrderState
 from model.values import replace
 
-from .actions import KINDS, Action, ActionKind, Submit, is_role, name_of
-from .fault_domains import RACK, SITE, DomainFault, domains, is_domain
-from .fault_fields import A_FOLLOWER, HOLDER, OTHER_SIDE, OWNER_OF, ROLE_TARGETS, StepTarget
-from .faults import FILE_WITNESS_FAULTS, CutLinks, DegradeLinks, Fault, HealLinks, HideLun, PartitionNodes
+from . import targets
+from .actions import KINDS, Action, ActionKind, Submit, name_of
+from .fault_domains import domains
+from .faults import Fault, KillProcess, NamedLinksFault, TargetedFault
 from .guest_aims import AIMS
-from .link_changes import require_links, selected_links
-from .nested import GUEST_ACTIONS, names_guest
+from .nested import NESTED_OPERATIONS, names_nested
+from .old_spellings import OLD_STEPS, REMOVED_STEPS, in_present_spelling
 from .scenario import ANY_REPLY, MIGRATIONS, NO_WITNESS, OK, Expectation, ScenarioStep
+from .targets import A_FOLLOWER, BUS, HOLDER, OTHER_SIDE, OWNER_OF, RACK, ROLE_TARGETS, SITE, is_domain, is_role
 
 MAX_STEPS: Final = 10_000
 _SECONDS: Final = (0, 1e7)
@@ -38,25 +39,6 @@ _KINDS: Final = {name.replace("_", gap): kind for gap in "_- " for name, kind in
 _REQUEST_KEYS: Final = ("via", "retry", "reply")
 _FAULT_KEYS: Final = ("target", "direction", "side", "link")
 """Keys that many faults have. Where one does not belong, it gets a more exact error than an unknown key."""
-_RENAMED: Final = {
-    "loss": 'do = "degrade" with links = "bus", direction = "in" and loss = "30%"; `heal` ends it',
-    "duplication": 'do = "degrade" with links = "peers" and duplicate = "30%"; `heal` ends it',
-    "slowdown": 'do = "degrade" with links = "bus", direction = "in" and delay = "100ms"; `heal` ends it',
-    "san_slow": 'do = "degrade" with links = "array", direction = "out" and delay = "250ms"; `heal` ends it',
-    "witness_slow": 'do = "degrade" with links = "witness", direction = "out" and delay = "250ms"; `heal` ends it',
-    "drain": 'do = "pause" with `name` and drain = true',
-    "evict": 'do = "remove_node" with `name` and force = true',
-    "online_resource": 'do = "online" with `name` and kind = "resource"',
-    "offline_resource": 'do = "offline" with `name` and kind = "resource"',
-    "cancel_storage_move": 'do = "cancel_move_storage" with `vm`',
-    "checkpoint_vm": 'do = "take_checkpoint" with `vm`',
-    "restore_vm": 'do = "restore_checkpoint" with `vm` and `name`',
-    "set_weight": 'do = "set_node" with `name` and `weight`',
-    "set_property": 'do = "set_cluster" with `settings`',
-    **dict.fromkeys(("use_witness", "set_witness"), 'do = "set_quorum" with `witness`'),
-    **dict.fromkeys(("set_adapter", "set_iso", "set_compatibility"), 'do = "set_vm" with `name` and `settings`'),
-}
-"""What to write instead of the steps of earlier versions."""
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
 _CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered", "logged")
@@ -107,6 +89,11 @@ class LabNames:
     def of(definition: ClusterDefinition) -> LabNames:
         """Return the names in a cluster definition. Roles count as VMs."""
         return LabNames(tuple(n.name for n in definition.nodes), tuple(g.name for g in definition.groups), definition)
+
+    @property
+    def domains(self) -> tuple[str, ...]:
+        """The sites and racks, as the targets of faults."""
+        return (*domains(self.definition), *self.added_domains)
 
     def after(self, action: Action | None) -> LabNames:
         """Return the names that later steps may use."""
@@ -201,6 +188,11 @@ def read_steps(top: Table, hosts: LabNames, guests: LabNames | None) -> tuple[Sc
 
 def _with_schema(step: Table) -> Table:
     """Return a step as a table that accepts the keys of its fault or operation."""
+    if (old := OLD_STEPS.get(_do_of(step))) is not None:
+        values, contradictions = in_present_spelling(old, step.values)
+        for name in contradictions:
+            step.error(name, f"`{_do_of(step)}` takes no {name}", "remove it")
+        step = Table(step.report, step.path, values, dict.fromkeys(values, Key(object)))
     kind = _KINDS.get(str(step.values.get("do")))
     own: dict[str, Key] = {}
     if kind is None:
@@ -214,6 +206,10 @@ def _with_schema(step: Table) -> Table:
         if name in step and not any(name in key.aliases for key in own.values()):
             own.setdefault(name, Key(object))
     return Table(step.report, step.path, step.values, {**own, **STEP_KEYS})
+
+
+def _do_of(step: Table) -> str:
+    return re.sub("[- ]", "_", str(step.values.get("do")))
 
 
 def _fault_key(field: Field) -> Key:
@@ -234,9 +230,9 @@ def _fault_key(field: Field) -> Key:
 
 
 def _read_kind(step: Table) -> ActionKind | None:
-    do = re.sub("[- ]", "_", str(step.values.get("do")))
-    if do in _RENAMED:
-        step.error("do", f"`{do}` is not a step", f"write {_RENAMED[do]}")
+    do = _do_of(step)
+    if do in REMOVED_STEPS:
+        step.error("do", f"`{do}` is not a step", f"write {REMOVED_STEPS[do]}")
         return None
     kind: ActionKind | None = _KINDS.get(str(step.values.get("do"))) or step.get("do")
     return kind
@@ -273,34 +269,36 @@ def _read_step(table: Table, hosts: LabNames, guests: LabNames | None) -> Scenar
 
 def _read_action(step: Table, kind: ActionKind, names: LabNames, guests: LabNames | None) -> Action | None:
     if issubclass(kind, Fault):
-        if guests and _names_guest(step, kind, guests):
-            fault = _read_fault(step, kind, guests)
-            _check_guest_action(step, fault.kind)
-            return fault
-        return _read_fault(step, kind, names)
+        if not guests or not _names_nested(step, kind, guests):
+            return _read_fault(step, kind, names)
+        fault = _read_fault(step, kind, guests)
+        if not fault.fits_nested_cluster:
+            _refuse_for_nested(step, fault.category)
+        return fault
     action = _read_operation(step, kind)
     if action is None:
         return None
-    if guests and names_guest(action, guests.nodes, guests.vms):
+    if guests and names_nested(action, guests.nodes, guests.vms):
         names = guests
-        _check_guest_action(step, kind)
+        if kind not in NESTED_OPERATIONS:
+            _refuse_for_nested(step, name_of(kind))
     if guests and isinstance(action.operation, op.RestoreCheckpoint) and action.operation.vm in guests.nodes:
         step.invalid("vm", action.operation.vm, "use another VM, because a restored guest node forgets its votes")
     _check_operation(step, action, names)
     return action
 
 
-def _names_guest(step: Table, kind: type[Fault], guests: LabNames) -> bool:
+def _names_nested(step: Table, kind: type[Fault], guests: LabNames) -> bool:
     """Return True if a fault names a guest. Its keys can be checked only once it is known which cluster they mean."""
     unchecked = Table(Report(), step.path, step.values, step.keys)
     fault = kind(**{field.name: unchecked.get(field.name) for field in kind.fields()})
-    return names_guest(fault, guests.nodes, guests.vms)
+    return names_nested(fault, guests.nodes, guests.vms)
 
 
-def _check_guest_action(step: Table, kind: ActionKind) -> None:
-    if kind not in GUEST_ACTIONS:
-        remedy = f"use {', '.join(sorted(map(name_of, GUEST_ACTIONS)))}, or a fault of the VM"
-        step.error("do", f"`{name_of(kind)}` does not apply to a guest cluster", remedy)
+def _refuse_for_nested(step: Table, action: str) -> None:
+    operations = ", ".join(map(name_of, NESTED_OPERATIONS))
+    remedy = f"use kill, freeze, thaw, a link fault, a fault of the application or the VM, or {operations}"
+    step.error("do", f"`{action}` does not apply to a guest cluster", remedy)
 
 
 def _read_operation(step: Table, kind: type[op.Operation]) -> Submit | None:
@@ -347,117 +345,114 @@ def _check_operation(step: Table, submit: Submit, names: LabNames) -> None:
 
 
 def _read_fault(step: Table, kind: type[Fault], names: LabNames) -> Fault:
-    do = f"`{name_of(kind)}`"
-    definition = names.definition
-    if kind in FILE_WITNESS_FAULTS and definition.file_witness is None:
-        step.error("do", f"{do} requires a file share or cloud witness", 'set witness = "file-share" in [lab]')
     own = [field.name for field in kind.fields()]
     for key in (*_FAULT_KEYS, *_REQUEST_KEYS):
         if key in step and key in step.keys and key not in own:
-            step.error(key, f"{do} takes no {key}", "remove it")
-    if kind is CutLinks or (issubclass(kind, DomainFault | DegradeLinks) and is_domain(str(step.values.get("target")))):
-        return _read_domain_fault(step, kind, names)
+            step.error(key, f"`{name_of(kind)}` takes no {key}", "remove it")
+    problems_before = len(step.report.problems)
     fault = kind(**{field.name: _read_field(step, kind, field, names) for field in kind.fields()})
-    if isinstance(fault, HealLinks | DegradeLinks):
-        _check_link_fault(step, fault, definition)
-    if isinstance(fault, HideLun) and step.values.get("lun") == fault.lun:
-        luns = {
-            definition.witness_lun,
-            *(disk.lun for _, disk in definition.virtual_disks()),
-            *(v.lun for v in definition.volumes),
-        }
-        if fault.lun not in (*luns, *names.added_luns):
-            step.error("lun", f"the cluster does not use LUN {fault.lun}", "use the LUN of a disk or volume")
-    try:
-        return fault.as_step()
-    except Failure as error:
-        step.error("do", error.text, error.remedy)
-        return fault
-
-
-def _check_link_fault(step: Table, fault: HealLinks | DegradeLinks, definition: ClusterDefinition) -> None:
-    """Check the links and amounts. The target may be a role, so a link must only exist at some node."""
-    try:
-        if isinstance(fault, HealLinks):
-            selected_links(definition, HealLinks(links=fault.links))
-            return
-        fault.check()
-        if not is_domain(fault.target):
-            require_links(definition, replace(fault, target=""))
-    except Failure as error:
-        step.error("do", error.text, error.remedy)
+    if len(step.report.problems) == problems_before:
+        try:
+            fault.check_step(names.definition)
+        except Failure as error:
+            step.error("do", error.text, error.remedy)
+    return fault
 
 
 def _read_field(step: Table, kind: type[Fault], field: Field, names: LabNames) -> Any:
     """Read a field of a fault, and check it against the lab."""
-    if field.name == "target" and kind.TARGET is not None:
-        return _read_target(step, kind.TARGET, names)
-    if field.name == "side" and (field.required or "side" in step):
-        return _read_side(step, names, len(names.nodes) - (kind is PartitionNodes))
-    cluster = names.definition
-    if field.ref is op.Ref.GUESTS:
-        vms = step.get(field.name, choices=(*names.vms, *AIMS), required=True)
-        if step.values.get(field.name) == []:
-            step.error(field.name, "no VM was named", f"add VMs, or one of {', '.join(AIMS)}")
-        return vms
-    if field.ref is op.Ref.BUS:
-        return _read_bus(step, field.name, cluster)
-    links = {op.Ref.NETWORK: cluster.vm_links, op.Ref.PATH: cluster.paths}
-    if field.ref in links:
-        return step.get(field.name, choices=links[field.ref])
     value = step.values.get(field.name)
-    if field.type is int and isinstance(value, float) and value.is_integer():  # as in findings of earlier versions
-        return int(step.get(field.name, type=float))
-    return step.get(field.name)
+    target = str(step.values.get("target"))
+    if field.name == "target" and issubclass(kind, TargetedFault):
+        return _read_target(step, kind, field, names)
+    if field.name == "direction" and value is not None and is_domain(target):
+        step.error(field.name, f"`{name_of(kind)}` of {target} takes no direction", "remove it")
+    match field.ref:
+        case op.Ref.NODE:
+            return _read_side(step, names)
+        case op.Ref.LINK:
+            return _read_other_site(step, names) if is_domain(target) else _read_links(step, names)
+        case op.Ref.PATH:
+            return step.get(field.name, choices=names.definition.paths)
+        case op.Ref.LUN:
+            return _read_lun(step, names)
+        case op.Ref.GUESTS:
+            if value == []:
+                step.error(field.name, "no VM was named", f"add VMs, or one of {', '.join(AIMS)}")
+            return step.get(field.name, choices=(*names.vms, *AIMS), required=True)
+        case _ if field.type is int and isinstance(value, float) and value.is_integer():
+            return int(step.get(field.name, type=float))  # as in findings of earlier versions
+        case _:
+            return step.get(field.name)
 
 
-def _read_domain_fault(step: Table, kind: type[Fault], names: LabNames) -> Fault:
-    """Read a fault of a site or rack. A link fault of a site may name a second site in `links`."""
-    definition = names.definition
-    known = dict.fromkeys((*domains(definition), *names.added_domains))
-    target = step.get("target", choices=tuple(known), required=True)
-    values = {"target": target}
-    if kind in (CutLinks, HealLinks, DegradeLinks) and str(step.values.get("target")).startswith(SITE):
-        others = tuple(name for name in known if name.startswith(SITE) and name != target)
-        values["links"] = step.get("links", choices=others)
-        if len(values["links"]) > 1:
-            step.error(
-                "links", f"links has {len(values['links'])} sites", "list one site, and use a step for each link"
-            )
-    if kind is DegradeLinks:
-        amounts = [field.name for field in kind.fields() if field.name not in ("target", "links", "direction")]
-        values |= {name: step.get(name) for name in amounts}
-        if target:
-            _check_link_fault(step, DegradeLinks(**values), definition)
-    for field in kind.fields():
-        if field.name in step and field.name not in values:
-            step.error(
-                field.name, f"`{name_of(kind)}` of {target or 'a site or rack'} takes no {field.name}", "remove it"
-            )
-    return kind(**values)
+def _read_target(step: Table, kind: type[TargetedFault], field: Field, names: LabNames) -> str:
+    if field.ref in (op.Ref.VM, op.Ref.RESOURCE):
+        return str(step.get("target", choices=names.of_ref(field.ref)))
+    known = {name: name for name in names.nodes}
+    if field.ref in (op.Ref.PROCESS, op.Ref.PROCESS_OR_DOMAIN):
+        known = _processes(names.definition) | known
+    if field.ref in (op.Ref.NODE_OR_DOMAIN, op.Ref.PROCESS_OR_DOMAIN):
+        known |= {name: name for name in names.domains}
+    if field.ref is op.Ref.PROCESS_OR_DOMAIN:
+        known[targets.ALL_NODES] = targets.ALL_NODES
+    if kind is KillProcess:
+        known[targets.ORCHESTRATOR] = targets.ORCHESTRATOR
+    if not field.required:  # as in a command, `all` is the same as no target
+        known.setdefault(targets.ALL_NODES, "")
+    written = step.values.get("target")
+    if written == targets.WITNESS and written not in known and field.ref is not op.Ref.NODE_OR_DOMAIN:
+        step.error("target", "this requires a file share or cloud witness", 'set witness = "file-share" in [lab]')
+        return ""
+    if isinstance(written, str) and is_role(written) and kind.TAKES_ROLES:
+        names.check_node(step, "target", written)
+        return written
+    if written == "" and not field.required:
+        return ""
+    return known.get(step.get("target", choices=tuple(known)), "")
 
 
-def _read_target(step: Table, expected: StepTarget, names: LabNames) -> str:
-    if expected is StepTarget.BUS:
-        return _read_bus(step, "target", names.definition, required=True)
-    choices = {
-        StepTarget.VM: names.vms,
-        StepTarget.RESOURCE: names.of_ref(op.Ref.RESOURCE),
-        StepTarget.NAMED_NODE: names.nodes,
-    }.get(expected)
-    target: str = step.get("target", choices=choices, required=expected is not StepTarget.NODE_OR_ALL)
-    if choices is None and (target or (expected is StepTarget.NODE and step.values.get("target") == "")):
-        names.check_node(step, "target", target)
-    return target
+def _processes(cluster: ClusterDefinition) -> dict[str, str]:
+    """Return the processes other than nodes, by each name that they may be given. A broker has its network's too."""
+    names = [targets.ARRAY, targets.SWITCH, *(BUS + bus for bus in cluster.buses)]
+    if cluster.file_witness is not None:
+        names.append(targets.WITNESS)
+    brokers = {BUS + network.name: BUS + network.bus for network in cluster.cluster_networks}
+    return {name: name for name in names} | brokers
 
 
-def _read_bus(step: Table, key: str, cluster: ClusterDefinition, *, required: bool = False) -> str:
-    """Return the letter of the network that a key gives by letter, or by its name in the lab file."""
-    buses = {bus: bus for bus in cluster.buses} | {network.name: network.bus for network in cluster.cluster_networks}
-    return buses.get(step.get(key, choices=tuple(buses), required=required), "")
+def _read_links(step: Table, names: LabNames) -> tuple[str, ...]:
+    links: tuple[str, ...] = step.get("links")
+    for peer in filter(is_role, NamedLinksFault("", links).nodes()):
+        names.check_node(step, "links", peer)
+    return links
 
 
-def _read_side(step: Table, names: LabNames, maximum: int) -> tuple[str, ...]:
+def _read_other_site(step: Table, names: LabNames) -> tuple[str, ...]:
+    """Read the second site that a link fault of a site may name."""
+    target = str(step.values["target"])
+    if "links" in step and not target.startswith(SITE):
+        step.error("links", f"`{_do_of(step)}` of {target} takes no links", "remove it")
+        return ()
+    others = tuple(name for name in names.domains if name.startswith(SITE) and name != target)
+    links: tuple[str, ...] = step.get("links", choices=others)
+    if len(links) > 1:
+        step.error("links", f"links has {len(links)} sites", "list one site, and use a step for each link")
+    return links
+
+
+def _read_lun(step: Table, names: LabNames) -> int:
+    cluster = names.definition
+    lun: int = step.get("lun")
+    used = {cluster.witness_lun, *names.added_luns, *(volume.lun for volume in cluster.volumes)}
+    used.update(disk.lun for _, disk in cluster.virtual_disks())
+    if step.values.get("lun") == lun and lun not in used:
+        step.error("lun", f"the cluster does not use LUN {lun}", "use the LUN of a disk or volume")
+    return lun
+
+
+def _read_side(step: Table, names: LabNames) -> tuple[str, ...]:
+    maximum = len(names.nodes) - 1
     side: tuple[str, ...] | None = step.get("side", required=True, default=None)
     if side is None:
         return ()

@@ -17,10 +17,9 @@ from model.errors import Failure
 from model.formats.wording import format_seconds
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import DegradeLinks, GuestFault, PauseGuests, ResumeGuests
-from model.scenario.guest_aims import LEADER, MINORITY
+from model.scenario.guest_aims import ALL, LEADER, MINORITY
 from model.scenario.scenario import OK
 from model.status import health
-from model.values import replace
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults.links import bypass_warnings
 from orchestrator.operate.requests import OutgoingRequest
@@ -159,19 +158,20 @@ class Attacker:
 
     async def _begin(self, attack: Attack, *, survivable: bool) -> _ActiveAttack:
         action = attack.action
+        text = str(attack)
         absent: tuple[str, ...] = ()
         if isinstance(action, GuestFault):
             action = await self._clusters[0].injector.with_vm_names(action)
             if attack.repair is not None:
                 absent = await self._absent_members(action.vms)
             if attack.target in (LEADER, MINORITY):
-                attack = replace(attack, detail=", ".join(action.vms))
-        self._recorder.say(str(attack))
-        group = self._recorder.group(attack.target) if attack.kind in ("crash-vm", "move") else None
+                text += f" ({', '.join(action.vms)})"
+        self._recorder.say(text)
+        group = self._recorder.group(attack.loss.group)
         # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
         client = group.client if group is not None and group.service.kind is ClientKind.WRITER else ""
         fault = self._recorder.begin_fault(
-            attack.kind, str(attack), attack.impact, client=client, survivable=survivable, absent=absent
+            attack.kind, text, attack.loss.impact, client=client, survivable=survivable, absent=absent
         )
         return _ActiveAttack(attack, action, fault)
 
@@ -211,10 +211,12 @@ class Attacker:
         if attack.repair is None:
             return
         self._recorder.say(f"  repairing {attack.target}")
-        # A VM that an operator has paused stays paused.
-        repair = ResumeGuests(active.action.vms) if isinstance(active.action, PauseGuests) else attack.repair
+        repair = step = attack.repair
+        if isinstance(active.action, PauseGuests):
+            repair = active.action.repair()  # a VM that an operator has paused stays paused
+            step = ResumeGuests((ALL,))  # in a replay, the leader may have changed by then
         try:
-            was_over = bool(await self._perform(attack.cluster, repair, attack.repair))
+            was_over = bool(await self._perform(attack.cluster, repair, step))
         except Failure as error:
             self._recorder.error(f"{attack} could not be repaired: {error.text}")
             return

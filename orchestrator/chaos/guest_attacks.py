@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection, Iterator, Sequence
+from itertools import product
 from typing import Final
 
+from model.cluster.definition import ClusterDefinition
 from model.scenario import faults
 from model.scenario.guest_aims import AIMS, ALL, LEADER, MINORITY, minority_size
-from model.scenario.link_changes import HEAL_GUESTS
-from runs.verdict.records import FaultImpact
 
 from .attacks import Attack, AttackRound
 
@@ -43,20 +43,18 @@ _MOST_REVEALING_FIRST: Final = (
 """From the failures that Jepsen and the programs' own trackers have published."""
 
 
-def guest_attacks(members: Sequence[str], *, knows_leader: bool, can_kill: bool) -> Iterator[Attack]:
+def guest_attacks(
+    cluster: ClusterDefinition, members: Sequence[str], *, knows_leader: bool, can_kill: bool
+) -> Iterator[Attack]:
     """Yield each kind of fault for each member, and for the leader, a minority and all, where those differ."""
     targets = list(members)
     if len(members) > 1:
         targets += [LEADER] * knows_leader + [MINORITY] * (minority_size(len(members)) > 1) + [ALL]
-    lasting = FaultImpact.LASTING
-    for target in targets:
-        vms = (target,)
-        yield Attack(_POWER_CUT, target, faults.CutGuestPower(vms), impact=lasting)
-        yield Attack(_PAUSE, target, faults.PauseGuests(vms), faults.ResumeGuests((ALL,)), impact=lasting)
-        if len(members) > 1:
-            yield Attack(_SPLIT, target, faults.SplitGuests(vms), HEAL_GUESTS, impact=lasting)
-        if can_kill:
-            yield Attack(_KILL, target, faults.KillApplications(vms), impact=lasting)
+    kinds: list[type[faults.GuestFault]] = [faults.CutGuestPower, faults.PauseGuests]
+    kinds += [faults.SplitGuests] * (len(members) > 1) + [faults.KillApplications] * can_kill
+    for target, kind in product(targets, kinds):
+        fault = kind((target,))
+        yield Attack(fault, fault.takes_away(cluster))
 
 
 def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:

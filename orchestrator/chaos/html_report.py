@@ -78,7 +78,7 @@ def render(verdict: RunVerdict, history: Iterable[HistoryRecord]) -> str:
     timeline = verdict.timeline
     charts = _charts(timeline, history)
     tick_s = next((tick for tick in _TICKS_S if timeline.seconds / tick <= MAX_TICKS), 3600)
-    colours = dict(zip(KINDS, _COLOURS, strict=False))
+    colours = dict(zip((row.kind for row in timeline.downtime_by_kind()), _COLOURS, strict=False))
     environment = report_templates(__file__)
     environment.filters["seconds"] = format_seconds
     environment.filters["time"] = timeline.time_of_day

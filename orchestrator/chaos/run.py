@@ -22,6 +22,7 @@ from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillApplications
 from model.scenario.guest_aims import ALL, LEADER
+from model.scenario.link_changes import fault_of
 from model.scenario.scenario import ScenarioStep
 from model.status import health
 from model.values import replace
@@ -236,7 +237,10 @@ async def all_attacks(
         members = application.members
         knows_leader = bool(await application.leader())
     can_kill = not await without_application(observer, members)
-    return [*possible_attacks(start), *guest_attacks(members, knows_leader=knows_leader, can_kill=can_kill)]
+    return [
+        *possible_attacks(start),
+        *guest_attacks(start[0].definition, members, knows_leader=knows_leader, can_kill=can_kill),
+    ]
 
 
 def _is_settled(snapshot: Snapshot) -> bool:
@@ -259,8 +263,7 @@ def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: 
         for rule in snapshot.link_faults:
             fault = link_fault(snapshot.definition, rule)
             recorder.note(f"the run began with the link fault {fault.text}")
-            for step in fault.steps:
-                schedule.action(step)
+            schedule.action(fault_of(snapshot.definition, rule))
 
 
 def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], schedule: FaultSchedule) -> ChaosResult:

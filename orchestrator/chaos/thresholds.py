@@ -61,9 +61,9 @@ async def _set(cluster: ClusterUnderTest, values: dict[str, int]) -> None:
     undo_log = cluster.injector.undo_log
     assert undo_log is not None, "the run has claimed the lab"
     operation = op.SetCluster(values)
-    await undo_log.before(operation)
+    await undo_log.before(Submit(operation))
     await send(cluster.observer, operation)
-    await undo_log.after(operation)
+    await undo_log.after(Submit(operation))
 
 
 def _assignments(values: dict[str, int]) -> str:

@@ -10,14 +10,14 @@ from model.cluster.policy import Priority
 from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.cluster.votes import majority
-from model.links.carried import carried_faults, lost_links
+from model.links.carried import carried_faults
 from model.links.table import LinkKind
 from model.status.cluster_view import ClusterView, group_problem
 from model.status.view import GroupView
 from orchestrator.clients.probe import REQUEST_S
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.snapshot import Snapshot
-from runs.verdict.records import FaultImpact, GroupCondition
+from runs.verdict.records import GroupCondition
 
 MARGIN_S: Final = 2 * REQUEST_S
 """Real time on top of the cluster's timers: one request that hangs, and as much again for processes to do the work."""
@@ -51,20 +51,6 @@ def _lacks_storage(snapshot: Snapshot, node: NodeId) -> bool:
         if rule.node == node and rule.kind is LinkKind.ARRAY and rule.impairment is None:
             working -= set(rule.ends)
     return not working
-
-
-def impact_of_losing(cluster: ClusterDefinition, buses: Collection[str], *, on_all_hosts: bool) -> FaultImpact:
-    """Return the outage that losing some cluster networks accounts for, with everything that lies on them."""
-    networks = cluster.cluster_networks
-    lost = lost_links(networks, buses)
-    lost_paths = {link.end for link in lost if link.kind is LinkKind.ARRAY}
-    if any(link.kind is LinkKind.NETWORK for link in lost):
-        return FaultImpact.LASTING
-    is_isolated = len(cluster.nodes) > 1 and set(buses).issuperset(cluster.enabled_buses)
-    has_no_storage = bool(lost_paths) and lost_paths.issuperset(cluster.paths)
-    if is_isolated or has_no_storage or not cluster.address_buses.isdisjoint(buses):
-        return FaultImpact.LASTING if on_all_hosts else FaultImpact.FAILOVER
-    return FaultImpact.FAILOVER if lost_paths else FaultImpact.NONE  # I/O waits until it takes another path
 
 
 def onset_s(cluster: ClusterDefinition) -> float:

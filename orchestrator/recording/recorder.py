@@ -25,6 +25,7 @@ import psutil
 from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from model.status.health import summarize
 from model.values import replace
 from orchestrator.clients.probe import STALL_S, Probe
@@ -221,7 +222,7 @@ class RunRecorder:
         self,
         kind: str,
         text: str,
-        impact: rec.FaultImpact,
+        impact: FaultImpact,
         *,
         client: str = "",
         survivable: bool = False,

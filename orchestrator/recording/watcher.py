@@ -7,11 +7,14 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
-from model.scenario.faults import KillProcess
+from model.scenario.actions import Submit
+from model.scenario.faults import CutGuestPower, KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.verdict import records as rec
@@ -26,9 +29,7 @@ from .schedule import FaultSchedule
 from .visible_faults import (
     VisibleFault,
     link_fault,
-    orderly_stop,
     own_disconnection,
-    power_cut,
     process_fault,
     process_faults,
     stopped_group,
@@ -90,6 +91,10 @@ class FaultWatcher:
         """The faults that are in force."""
         return [fault.text for _, fault in self._active.values()]
 
+    @property
+    def _hosts(self) -> ClusterDefinition:
+        return self._recorder.clusters[rec.HOSTS].snapshot.definition
+
     async def _run(self) -> None:
         while self._task is not None:
             await asyncio.sleep(POLL_S)
@@ -120,9 +125,11 @@ class FaultWatcher:
     async def _begin_observed(self, fault: VisibleFault, onset_us: int) -> None:
         """Record a fault. A host that was stopped looks as dead as a killed one, so the logs decide."""
         recorded = fault
-        match fault.steps:
-            case (KillProcess(target=host),) if stop_us := await self._orderly_stop_us(host, fault):
-                recorded, onset_us = orderly_stop(host), stop_us
+        if isinstance(fault.step, KillProcess) and fault.step.nodes():
+            host = fault.step.target
+            if stop_us := await self._orderly_stop_us(host, fault):
+                recorded = VisibleFault.of(self._hosts, Submit(op.Stop(host)), f"stop {host}")
+                onset_us = stop_us
         age_s = (wall_clock_us() - onset_us) / US_PER_S
         self._end_replaced(fault, age_s)
         self._begin(recorded, age_s, key=fault.text)
@@ -155,7 +162,7 @@ class FaultWatcher:
                 self._recorder.end_fault(number, age_s=age_s)
 
     def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
-        yield from process_faults(self._recorder.clusters[rec.HOSTS].snapshot.definition, members)
+        yield from process_faults(self._hosts, members)
         if isinstance(self._driver, Compose):
             for network in sorted(self._driver.own_lost_networks):
                 yield own_disconnection(self._driver.own_service, network)
@@ -176,7 +183,7 @@ class FaultWatcher:
         for member in members:
             if not member.instance:
                 continue
-            fault = process_fault(self._recorder.clusters[rec.HOSTS].snapshot.definition, member, "kill")
+            fault = process_fault(self._hosts, member, KillProcess)
             if self._instances.get(member.name, member.instance) != member.instance and fault.text not in self._active:
                 await self._begin_observed(fault, wall_clock_us())
             self._instances[member.name] = member.instance
@@ -187,8 +194,9 @@ class FaultWatcher:
         reset = tuple(dict.fromkeys(vm for vm, _ in sorted(timeline.resets - self._known_resets)))
         self._known_resets |= timeline.resets
         criteria = timeline.began.criteria
-        if reset and criteria is not None and criteria.watch and power_cut(reset).text not in self._active:
-            self._begin(power_cut(reset))
+        cut = VisibleFault.of(self._hosts, CutGuestPower(reset))
+        if reset and criteria is not None and criteria.watch and cut.text not in self._active:
+            self._begin(cut)
 
     def _begin(self, fault: VisibleFault, age_s: float = 0.0, key: str = "") -> None:
         """Record a fault. `key` is the text under which `_visible` yields it, if that differs."""
@@ -201,10 +209,10 @@ class FaultWatcher:
         )
         self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()
-        for step in fault.steps:
-            self.schedule.action(step)
         dies_with_host = fault.kind == GUEST_NODE and len(self._active) > 1
-        if not fault.steps and not dies_with_host:
+        if fault.step is not None:
+            self.schedule.action(fault.step)
+        elif not dies_with_host:
             self.schedule.omitted.append(f"the fault '{fault.text}'")
 
     def _end(self, text: str) -> None:
@@ -212,9 +220,9 @@ class FaultWatcher:
         self._ended_us[text] = wall_clock_us()
         self._recorder.say(f"  repaired: {fault.text}")
         self._recorder.end_fault(number)
-        if fault.repair is not None:
+        if fault.step is not None and (repair := fault.step.repair()) is not None:
             self.schedule.catch_up()
-            self.schedule.action(fault.repair)
+            self.schedule.action(repair)
 
     def _notice_recovery(self) -> None:
         """Record that the lab is healthy again, so that old faults do not account for a new outage."""

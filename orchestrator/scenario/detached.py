@@ -41,9 +41,7 @@ class Detached:
     async def kill(self) -> None:
         """Send SIGKILL. Raises Failure if the process is already dead."""
         if self._process.returncode is not None:
-            raise Failure(
-                Exit.REFUSED, "the orchestrator is already dead", "use `orchestrator_kill` only once per scenario"
-            )
+            raise Failure(Exit.REFUSED, "the orchestrator is already dead", "kill it only once per scenario")
         await self.end()
 
     async def end(self) -> None:

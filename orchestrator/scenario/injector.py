@@ -11,57 +11,36 @@ rules in `model.scenario.injection`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
 from model import operations as op
 from model.cluster.vocabulary import DrainStatus, NodeId, NodeState, NodeStatus
-from model.errors import Exit, Failure
-from model.links.table import AttackChangeKind
-from model.scenario import guest_aims
+from model.errors import Failure
+from model.scenario import guest_aims, targets
 from model.scenario.actions import Action, Submit, describe_action
-from model.scenario.fault_domains import is_domain
-from model.scenario.fault_fields import LEADER, OWNER_OF
 from model.scenario.faults import (
-    CrashArray,
-    CrashNode,
-    CutArrayPower,
-    CutPeers,
-    CutRoutes,
-    DegradeLinks,
+    BreakVm,
+    CutLinks,
     Fault,
-    FaultInVm,
     FreezeProcess,
     GuestFault,
     HealLinks,
-    HideLun,
-    KillAll,
-    KillArray,
-    KillBus,
-    KillOrchestrator,
     KillProcess,
-    KillWitness,
+    LinkFault,
     PartitionNodes,
     PauseGuests,
+    ProcessFault,
     RepairAll,
-    ResumeGuests,
     SplitGuests,
-    StartAll,
-    StartArray,
-    StartBus,
-    StartInMode,
-    StartOption,
     StartProcess,
-    StartWitness,
-    TargetedFault,
     ThawProcess,
-    target_of,
 )
-from model.scenario.injection import NodeRoles, no_such_role, readmissions
-from model.scenario.link_changes import LinkFault
+from model.scenario.injection import NodeRoles, NoSuchRole, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
+from model.scenario.targets import LEADER, OWNER_OF, is_role
 from model.values import replace
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.driver.driver import Driver
@@ -69,8 +48,6 @@ from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults import injection, vm_faults
-from orchestrator.operate.faults.fault_domains import processes_of
-from orchestrator.operate.faults.lun_masks import mask_lun
 from orchestrator.operate.requests import ELECTION_S, OutgoingRequest
 
 from .requests import StepRequests, reply_to
@@ -91,7 +68,7 @@ class Orchestrator(Protocol):
         ...
 
 
-class GuestCluster(Protocol):
+class Application(Protocol):
     """The cluster that guests form, as a client sees it."""
 
     @property
@@ -121,10 +98,10 @@ class LabFaultInjector:
         self.undo_log: UndoLog | None = None
         """It is set if the lab outlives the run."""
         self._tasks: set[asyncio.Task[Any]] = set()
-        self.application: GuestCluster | None = None
+        self.application: Application | None = None
         """It is set while a user's client knows the guests' members and leader."""
-        self._masked: set[int] = set()
-        self._paused: set[str] = set()
+        self._repairs: list[Fault] = []
+        """The repairs that are owed, besides those of processes and links."""
         self._has_paused_node = False
         self._owns_links = False
         """Whether a step has acted on links. If none has, the faults that the lab already had are kept."""
@@ -146,15 +123,27 @@ class LabFaultInjector:
 
     # Targets
 
-    async def resolve(self, target: str, taken: Collection[str] = ()) -> str:
-        """Return the node name for a target, avoiding the names in `taken`. Raises Failure after ROLE_TIMEOUT_S."""
+    async def resolve(self, action: Action) -> Action:
+        """Return a fault or operation with node names in place of roles. Raises Failure after ROLE_TIMEOUT_S."""
+        names = action.roles() if isinstance(action, Submit) else action.nodes()
+        if not any(map(is_role, names)):
+            return action
+        return await self._with_roles(lambda roles: roles.resolved(action))
+
+    async def node(self, target: str) -> str:
+        """Return the name of the node with a role, or any other name as it is. Raises Failure as `resolve` does."""
+        return await self._with_roles(lambda roles: roles.node(target)) if is_role(target) else target
+
+    async def _with_roles(self, look_up: Callable[[NodeRoles], _T]) -> _T:
         loop = asyncio.get_running_loop()
         end = loop.time() + ROLE_TIMEOUT_S
-        while not (found := _roles(await self._observer.poll_all()).resolve(target, taken)):
-            if loop.time() >= end:
-                raise Failure(Exit.NOT_FOUND, no_such_role(target), "wait for it in an earlier step")
+        while True:
+            try:
+                return look_up(_roles(await self._observer.poll_all()))
+            except NoSuchRole:
+                if loop.time() >= end:
+                    raise
             await asyncio.sleep(RETRY_S)
-        return found
 
     async def with_vm_names(self, fault: GuestFault) -> GuestFault:
         """Return a fault with the names of its VMs in place of words such as "leader". Raises Failure."""
@@ -178,157 +167,79 @@ class LabFaultInjector:
 
     def fault_state(self) -> object:
         """Return a value that differs before and after `inject` if the fault took effect."""
-        return self._effects, set(self._masked)
+        return self._effects
 
-    async def inject(self, fault: Action) -> None:
+    async def inject(self, action: Action) -> None:
         """Inject a fault or submit an operation. Raises Failure if its target does not exist."""
-        if isinstance(fault, Submit):
-            await self._submit(fault.renamed({role: await self.resolve(role) for role in fault.roles()}, op.Ref.NODE))
-            return
-        fault = fault.as_step()
-        if is_domain(target_of(fault)):
-            await self._on_domain(fault)
-            return
-        if isinstance(fault, TargetedFault) and fault.needs_node():
-            await self._on_node(replace(fault, target=await self.resolve(fault.target)))
-            return
-        if not isinstance(fault, PartitionNodes):
-            self._progress(describe_action(fault))
-        match fault:
-            case FaultInVm():
-                owner = await self.resolve(f"{OWNER_OF}{fault.target}")
-                await self._apply(fault, owner)
-            case GuestFault():
-                await self._on_guests(await self.with_vm_names(fault))
-            case PartitionNodes():
-                await self._apply(await self._resolve_partition(fault.side))
-            case HealLinks() | DegradeLinks() if fault.target:
-                await self._apply(replace(fault, target=await self.resolve(fault.target)))
-            case KillBus():
-                await self._kill(f"bus-{fault.target}")
-            case StartBus():
-                await self._start(f"bus-{fault.target}")
-            case KillArray() | CrashArray() | CutArrayPower():
-                await self._kill("san")
-            case HideLun():
-                if "san" in await self._in_state(ProcessState.RUNNING):
-                    await self._before(fault)
-                    self._masked.add(fault.lun)
-                    await injection.inject(fault, self._driver, self._observer)  # `_masked` shows the effect
-            case StartArray():
-                await self._start("san")
-            case KillWitness():
-                await self._kill("witness")
-            case StartWitness():
-                for name in await self._in_state(ProcessState.DEAD, role=ProcessRole.WITNESS):
-                    await self._start(name)
-            case KillAll():
-                await asyncio.gather(*(self._kill(node.name) for node in self._driver.definition.nodes))
-            case StartAll():
-                await asyncio.gather(*(self._start(node.name) for node in self._driver.definition.nodes))
-            case RepairAll():
-                await self.repair_all()
-            case KillOrchestrator():
+        action = await self.resolve(action)
+        self._progress(describe_action(action))
+        cluster = self._driver.definition
+        match action:
+            case Submit():
+                await self._submit(action)
+            case KillProcess(targets.ORCHESTRATOR):
                 assert self._orchestrator is not None, "this scenario needs a detached orchestrator"
                 await self._orchestrator.kill()
                 self._effects += 1
+            case ProcessFault():
+                await asyncio.gather(*map(self._change_process, action.parts(cluster)))
+            case BreakVm():
+                await self._apply(action, owner=await self.node(OWNER_OF + action.target))
+            case GuestFault():
+                await self._on_guests(await self.with_vm_names(action))
+            case PartitionNodes():
+                self.other_side = action.other_side(cluster)
+                await self._apply(action)
+            case CutLinks() if not any(rule.ends for rule in action.selected(cluster)):
+                pass  # a role may stand for the target itself, and a node has no link to itself
+            case RepairAll():
+                await self.repair_all()
             case _:
-                await self._apply(fault)
-
-    async def _on_domain(self, fault: Fault) -> None:
-        """Inject a fault of a site or rack."""
-        self._progress(describe_action(fault))
-        cluster = self._driver.definition
-        if fault.kind in (KillProcess, StartProcess):
-            act = self._kill if isinstance(fault, KillProcess) else self._start
-            await asyncio.gather(*(act(name) for name in processes_of(cluster, fault)))
-        else:
-            await self._apply(fault)
+                await self._apply(action)
 
     async def _on_guests(self, fault: GuestFault) -> None:
-        if isinstance(fault, PauseGuests):
+        if isinstance(fault, PauseGuests):  # what an operator has paused is not resumed at the end
             paused = {group.name for group in (await self._observer.poll()).groups if group.paused}
-            running = tuple(vm for vm in fault.vms if vm not in paused)
-            if not running:
-                return
-            fault = replace(fault, vms=running)  # what an operator has paused is not resumed at the end
-            self._paused.update(running)
-        await self._apply(fault)
-        if isinstance(fault, ResumeGuests):
-            self._paused.difference_update(fault.vms)
+            fault = PauseGuests(tuple(vm for vm in fault.vms if vm not in paused))
+        if fault.vms:
+            await self._apply(fault)
 
-    async def _on_node(self, fault: TargetedFault) -> None:
-        self._progress(describe_action(fault))
-        name = fault.target
-        match fault:
-            case KillProcess() | CrashNode():
-                await self._kill(name)
-            case StartProcess() | StartInMode():
-                await self._start(name, fault.mode)
-            case FreezeProcess():
-                if name in await self._in_state(ProcessState.RUNNING):
-                    await self.stale_clients.connect(self._id(name))
-                    await self._apply(FreezeProcess(name))
-            case ThawProcess():
-                await self._thaw(name)
-            case CutRoutes() | CutPeers():
-                side = [await self.resolve(target) for target in fault.side]
-                await self._apply(replace(fault, side=tuple(side)))
-            case _:
-                await self._apply(fault)
+    async def _change_process(self, fault: ProcessFault) -> None:
+        """Inject a fault of one process, unless that is in another state. A command would refuse it then."""
+        if isinstance(fault, StartProcess) and fault.target in self._leaving:
+            await asyncio.wait((self._leaving.pop(fault.target),))  # let a pending stop finish first
+        if not await injection.changes_state(self._driver, fault):
+            return
+        if isinstance(fault, FreezeProcess) and fault.nodes():
+            await self.stale_clients.connect(self._id(fault.target))
+        if isinstance(fault, ThawProcess) and fault.nodes():
+            await self.stale_clients.replay_writes(self._id(fault.target))
+        await self._apply(fault)
 
     async def _apply(self, fault: Fault, owner: str = "") -> None:
         """Pass a fault with resolved targets to its handler. `owner` is the node of the VM that it targets, if any."""
+        cluster = self._driver.definition
         self._owns_links |= isinstance(fault, LinkFault)
-        scale = self._driver.definition.properties.time_scale
+        repair = fault.repair()
+        if repair is not None and not isinstance(repair, ProcessFault | LinkFault):
+            self._repairs += repair.parts(cluster)
         await self._before(fault)
+        scale = cluster.properties.time_scale
         result = await injection.inject(
             fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale
         )
         if result.changed:
             self._effects += 1
+        self._repairs = [owed for owed in self._repairs if owed not in fault.parts(cluster)]
         await self._after(fault)
 
-    async def _before(self, action: Fault | op.Operation) -> None:
+    async def _before(self, action: Action) -> None:
         if self.undo_log is not None:
             await self.undo_log.before(action)
 
-    async def _after(self, action: Fault | op.Operation) -> None:
+    async def _after(self, action: Action) -> None:
         if self.undo_log is not None:
             await self.undo_log.after(action)
-
-    async def _kill(self, name: str) -> None:
-        if name in await self._in_state(ProcessState.RUNNING, ProcessState.FROZEN):
-            await self._apply(KillProcess(name))
-
-    async def _start(self, name: str, mode: StartOption = "normal") -> None:
-        if name in self._leaving:
-            await asyncio.wait((self._leaving.pop(name),))  # let a pending stop finish first
-        if name in await self._in_state(ProcessState.DEAD):
-            await self._apply(StartProcess(name, mode))
-
-    async def _thaw(self, name: str) -> None:
-        if name in await self._in_state(ProcessState.FROZEN):
-            await self.stale_clients.replay_writes(self._id(name))
-            await self._apply(ThawProcess(name))
-
-    async def _resolve_partition(self, targets: Iterable[str]) -> PartitionNodes:
-        """Return the partition with one node for every target, and remember its other side."""
-        side: list[str] = []
-        for target in targets:
-            side.append(await self.resolve(target, side))
-        nodes = self._driver.definition.nodes
-        here = [node for node in nodes if node.name in side]
-        there = [node for node in nodes if node.name not in side]
-        if not here or not there:
-            raise Failure(
-                Exit.USAGE,
-                "a partition needs nodes on both sides",
-                "`side` must name at least one node, but not all of them",
-            )
-        self.other_side = tuple(node.name for node in there)
-        self._progress(f"partition: {', '.join(side)} from {', '.join(self.other_side)}")
-        return PartitionNodes(tuple(side))
 
     # Operator requests
 
@@ -348,18 +259,17 @@ class LabFaultInjector:
         reply = await request
         self._progress(f"request {reply}")
         if reply.code == OK:
-            await self._after(operation)
+            await self._after(Submit(operation))
         return reply
 
     async def _submit(self, submit: Submit) -> None:
         """Send the request of a step in the background. With `retry`, wait for its reply."""
-        self._progress(describe_action(submit))
         if self._has_paused_node and not submit.retry:  # the election would interrupt the only attempt
             with suppress(Failure):
                 await self._observer.until(_has_no_handover, "a drained leader to hand over", ELECTION_S)
         self._has_paused_node |= submit.kind is op.Pause
         at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
-        await self._before(submit.operation)
+        await self._before(submit)
         request = await self.requests.prepared(submit, at)
         self._last_request = self._later(self._reply(submit.operation, request), "a step's request")
         if at is not None and submit.kind in (op.Stop, op.Shutdown):
@@ -369,9 +279,9 @@ class LabFaultInjector:
 
     async def _receiver(self, target: str) -> NodeId:
         """Return the node to which a request goes. If `target` names no node, the leader will refuse the request."""
-        name, nodes = (await self.resolve(target)).lower(), self._driver.definition.nodes
+        name, nodes = (await self.node(target)).lower(), self._driver.definition.nodes
         found = next((node.id for node in nodes if name in (node.name.lower(), str(node.id))), None)
-        return found or self._id(await self.resolve(LEADER))
+        return found or self._id(await self.node(LEADER))
 
     # Repair
 
@@ -386,19 +296,14 @@ class LabFaultInjector:
         if self._owns_links and can_heal:
             await self._apply(HealLinks())
         for name in await self._in_state(ProcessState.FROZEN):
-            await self._thaw(name)
+            await self._change_process(ThawProcess(name))
         starting = {*await self._in_state(ProcessState.DEAD), *self._leaving} if start else ()
-        await asyncio.gather(*(self._start(name) for name in sorted(starting)))
+        await asyncio.gather(*(self._change_process(StartProcess(name)) for name in sorted(starting)))
         if self._owns_links and not can_heal:
             await self._apply(HealLinks())
-        for lun in sorted(self._masked):
-            if "san" in await self._in_state(ProcessState.RUNNING):
-                self._masked.discard(lun)
-                await mask_lun(self._observer, lun, masked=False)
-                if self.undo_log is not None:
-                    await self.undo_log.forget(AttackChangeKind.HIDE_LUN, str(lun))
-        if self._paused and (await self._observer.poll_all()).quorum:
-            await self._on_guests(ResumeGuests(tuple(sorted(self._paused))))
+        for repair in sorted(dict.fromkeys(self._repairs), key=lambda owed: owed.NEEDS_QUORUM):
+            with suppress(Failure):  # it stays owed, and the lab's health or the run's claim shows that
+                await self._apply(repair)
         return set(starting)
 
     async def _readmit_all(self, joining: set[str]) -> None:

@@ -10,11 +10,15 @@ from model.errors import Exit, Failure
 from model.lab.embedded import at_time_scale
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.actions import name_of
-from model.scenario.faults import CutArrayPower, Fault, KillOrchestrator
+from model.scenario.actions import describe_action, name_of
+from model.scenario.faults import Fault, KillProcess
+from model.scenario.targets import ARRAY, ORCHESTRATOR
 from model.storage.scsi import Transport
 from model.values import replace
 
+KILLS_ORCHESTRATOR: Final = KillProcess(ORCHESTRATOR).category
+CUTS_POWER: Final = KillProcess(ARRAY, lose_cache=True).category
+"""This fault needs an array with a volatile write cache."""
 LUN_BYTES: Final = 16 << 20
 """The minimum size of a LUN on real processes, where clients write for longer than in the simulator."""
 SYSTEM_BYTES: Final = 64 << 20
@@ -29,7 +33,12 @@ def lab_for(scenario: Scenario, transports: Sequence[Transport] = (), time_scale
     lab = scenario.lab
     kinds = itertools.cycle(transports)
     nodes = tuple(replace(node, transports=(next(kinds),)) for node in lab.nodes) if transports else lab.nodes
-    lab = replace(lab, nodes=nodes, write_cache=cuts_power(scenario), guests=tuple(map(_temporary, lab.guests)))
+    lab = replace(
+        lab,
+        nodes=nodes,
+        write_cache=CUTS_POWER in fault_categories(scenario),
+        guests=tuple(map(_temporary, lab.guests)),
+    )
     return at_time_scale(_temporary(lab), time_scale)
 
 
@@ -50,13 +59,8 @@ def _temporary(lab: Lab) -> Lab:
     )
 
 
-def fault_kinds(scenario: Scenario) -> frozenset[type[Fault]]:
-    return frozenset(step.action.kind for step in scenario.steps if isinstance(step.action, Fault))
-
-
-def cuts_power(scenario: Scenario) -> bool:
-    """Return True if the scenario needs an array with a volatile write cache."""
-    return CutArrayPower in fault_kinds(scenario)
+def fault_categories(scenario: Scenario) -> frozenset[str]:
+    return frozenset(step.action.category for step in scenario.steps if isinstance(step.action, Fault))
 
 
 def require_real(*scenarios: Scenario) -> None:
@@ -69,9 +73,9 @@ def require_real(*scenarios: Scenario) -> None:
 
 def require_no_own_lab(scenario: Scenario) -> None:
     """Raise Failure (USAGE) if a step works only in a lab that was started for the scenario."""
-    for kind in (KillOrchestrator, CutArrayPower):
-        if kind in fault_kinds(scenario):
-            text = f"{scenario.name}: `{name_of(kind)}` needs a lab that was started for it"
+    for step in scenario.steps:
+        if step.action is not None and step.action.category in (KILLS_ORCHESTRATOR, CUTS_POWER):
+            text = f"{scenario.name}: `{describe_action(step.action)}` needs a lab that was started for it"
             raise Failure(Exit.USAGE, text, "run it without --running")
 
 
@@ -79,9 +83,9 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
     if not scenario.lab.paths:
         yield f"{scenario.name}: [lab]: `paths` is 0; a real array always has a port"
     for number, step in enumerate(scenario.steps, 1):
-        if scenario.lab.guests and isinstance(step.action, KillOrchestrator):
+        if scenario.lab.guests and step.action == KillProcess(ORCHESTRATOR):
             yield (
-                f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests cannot outlive its "
+                f"{scenario.name}: step {number}: `kill orchestrator`: a lab with guests cannot outlive its "
                 "orchestrator"
             )
         if isinstance(step.action, Fault) and step.action.SIMULATED_ONLY:

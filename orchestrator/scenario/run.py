@@ -20,28 +20,16 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.links.table import AttackChangeKind
-from model.scenario.actions import Action, Submit, describe_action, name_of
+from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import (
-    LAB_WIDE_FAULTS,
     BreakVm,
-    CorruptApp,
-    CorruptOs,
-    CrashMonitor,
-    CrashResource,
-    CutGuestPower,
-    FaultInVm,
-    FillDisk,
-    HangMonitor,
-    HideLun,
-    InfectVm,
-    KillApplications,
-    KillOrchestrator,
+    Fault,
+    FaultImpact,
     PartitionNodes,
     RepairAll,
 )
 from model.scenario.injection import no_effect_notes, with_other_side
-from model.scenario.nested import merge_observations, shared_with, targets_guests
+from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
 from model.status import health, redundancy
@@ -64,32 +52,18 @@ from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.waiting import ActiveWait, waiting_for
 from runs.verdict.judge import RunVerdict
-from runs.verdict.records import FaultImpact, RecoveryEnded, StepsEnded
+from runs.verdict.records import RecoveryEnded, StepsEnded
 
 from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator
-from .lab import fault_kinds, lab_for, require_no_own_lab, require_real
+from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
 from .replay import criteria_for
 from .undo_log import UndoLog
 
 HEALTHY_S: Final = 60.0
 POLL_S: Final = 0.1
 """Polling interval: one heartbeat at the lab's time scale."""
-ON_DISK: Final = (CorruptOs, CorruptApp, InfectVm, FillDisk)
-"""Faults that a restart does not repair."""
-UNSEEN: Final = (
-    Submit,
-    CutGuestPower,
-    KillApplications,
-    BreakVm,
-    FaultInVm,
-    CrashResource,
-    CrashMonitor,
-    HangMonitor,
-    HideLun,
-)
-"""The actions that `FaultWatcher` cannot see."""
 MAX_WORKLOAD_S: Final = 2 * 3600.0
 GUESTS_HEALTHY_S: Final = 120.0
 """How long to wait for a healthy guest cluster, whose nodes start only after their VMs have booted."""
@@ -195,7 +169,7 @@ async def run_in_running_lab(
             for level in levels:
                 await level.injector.undo_faults(start=level is levels[0])  # guest nodes start with their VMs
             if scenario.criteria is None:  # in a recorded run, drains and thresholds are part of the attack
-                await claim.forget(lambda change: change.is_setting and change.kind is not AttackChangeKind.PAUSE_VM)
+                await claim.forget(lambda change: change.is_setting)
 
 
 @contextlib.asynccontextmanager
@@ -334,7 +308,7 @@ async def _start_lab(
                 guests=next(iter(nested_drivers(driver)), None),
                 variables={"HVC_COMPOSE": "1", "HVC_PROJECT": driver.project},
             )
-    elif KillOrchestrator in fault_kinds(scenario):
+    elif KILLS_ORCHESTRATOR in fault_categories(scenario):
         async with detached.started(lab, LabDir(home / name)) as (driver_alone, orchestrator):
             yield RunningLab(driver_alone, orchestrator, variables=variables)
     else:
@@ -427,11 +401,11 @@ class ScenarioRunner:
         recorder = self._judged.recorder
         if recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
             await recorder.poll()  # the new owners must be known before a lost host returns
-        if not isinstance(action, UNSEEN):
+        if isinstance(action, Fault) and (action.IS_WATCHED or action.IS_REPAIR):
             await self._inject(action)
             await self._judged.watcher.poll()
             return
-        fault = recorder.begin_fault(name_of(action.kind), describe_action(action), FaultImpact.FAILOVER)
+        fault = recorder.begin_fault(action.category, describe_action(action), FaultImpact.FAILOVER)
         await self._inject(action)
         recorder.end_fault(fault)
 
@@ -441,18 +415,18 @@ class ScenarioRunner:
         if guests is None:
             await hosts.injector.inject(fault)
             return
-        level = self._levels[targets_guests(fault, guests)]
+        level = self._levels[targets_nested(fault, guests)]
         if isinstance(fault, Submit):
             await level.injector.inject(fault)
             return
         if isinstance(fault, PartitionNodes):
             self._partitioned = level
-        if isinstance(fault, ON_DISK) and fault.target in [node.name for node in guests.nodes]:
+        if isinstance(fault, BreakVm) and fault.damages_disk and fault.target in [node.name for node in guests.nodes]:
             self._damaged.add(fault.target)
         await level.injector.inject(fault)
         if isinstance(fault, RepairAll):
             await self._levels[1].injector.repair_all(start=False)  # guest nodes start with their VMs
-        elif fault.kind in LAB_WIDE_FAULTS and (shared := shared_with(fault, guests)) is not None:
+        elif (shared := shared_with(fault, guests)) is not None:
             await self._levels[1].injector.inject(shared)
 
     def _fault_state(self) -> object:
@@ -467,7 +441,7 @@ class ScenarioRunner:
             await self._inject_and_record(step.action)
             self.no_effect += no_effect_notes(number, step.action, before, self._fault_state())
             guests = self._scenario.guests
-            level = self._levels[guests is not None and targets_guests(step.action, guests)]
+            level = self._levels[guests is not None and targets_nested(step.action, guests)]
             self._replies.add(number, step, level.injector.last_reply)
         if step.wait_s:
             await asyncio.sleep(step.wait_s * self._scale)

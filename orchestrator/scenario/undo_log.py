@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Sequence
+
 from model import operations as op
-from model.links.table import AttackChange, AttackChangeKind, LinkRule
-from model.scenario.actions import describe_action
-from model.scenario.faults import (
-    Fault,
-    FreezeProcess,
-    HealLinks,
-    HideLun,
-    KillProcess,
-    PauseGuests,
-    ResumeGuests,
-    StartProcess,
-    ThawProcess,
-)
-from model.scenario.link_changes import LinkFault, selected_links, without_links
+from model.links.table import AttackChange, AttackChangeKind
+from model.scenario.actions import Action, Submit, describe_action, keys_of
+from model.scenario.faults import Fault, HealLinks, LinkFault, ProcessFault
+from model.scenario.link_changes import without_links
 from model.values import replace
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.faults.attack_claim import AttackClaim, guests_name
+from orchestrator.operate.faults.attack_claim import AttackClaim, guests_name, repair_of
 
 
 class UndoLog:
@@ -31,28 +24,21 @@ class UndoLog:
         self._driver = observer.driver
         self._guests = guests_name(observer.driver)
 
-    async def before(self, action: Fault | op.Operation) -> None:
+    async def before(self, action: Action) -> None:
         """Record what an action is about to change."""
-        if isinstance(action, LinkFault) and not isinstance(action, HealLinks):
-            links = tuple(selected_links(self._driver.definition, action))
-            await self._record(AttackChangeKind.LINKS, describe_action(action), links=links)
+        action = self._with_lab_spelling(action)
         match action:
-            case KillProcess():
-                await self._record(AttackChangeKind.KILL, action.target)
-            case FreezeProcess():
-                await self._record(AttackChangeKind.FREEZE, action.target)
-            case PauseGuests():
-                for vm in action.vms:
-                    await self._record(AttackChangeKind.PAUSE_VM, vm)
-            case HideLun():
-                await self._record(AttackChangeKind.HIDE_LUN, str(action.lun))
-            case op.Stop() | op.Shutdown():
-                await self._record(AttackChangeKind.KILL, self._node_name(action.name))
-            case op.Pause():
-                await self._record(AttackChangeKind.DRAIN, self._node_name(action.name))
-            case op.SetCluster():
+            case HealLinks():
+                pass
+            case LinkFault():
+                links = tuple(action.selected(self._driver.definition))
+                change = AttackChange(AttackChangeKind.LINKS, describe_action(action), self._guests, links=links)
+                await self._claim.record(change)
+            case Fault() | Submit(op.Stop() | op.Shutdown() | op.Pause()):
+                await self._record_repair(action)
+            case Submit(op.SetCluster() as operation):
                 properties = (await self._observer.poll_all()).properties
-                for name, value in action.properties().items():
+                for name, value in operation.properties().items():
                     original = int(getattr(properties, name))
                     await self._claim.record(
                         AttackChange(AttackChangeKind.PROPERTY, name, self._guests, original, value=value)
@@ -60,39 +46,45 @@ class UndoLog:
             case _:
                 pass
 
-    async def after(self, action: Fault | op.Operation) -> None:
+    async def after(self, action: Action) -> None:
         """Forget the changes that a successful action has undone."""
+        action = self._with_lab_spelling(action)
+        await self._claim.forget(lambda change: change.guests == self._guests and self._undoes(action, change))
+
+    async def _record_repair(self, action: Action) -> None:
+        text = f"{action.category} {action.names(op.Ref.NODE)[0]}" if isinstance(action, Submit) else ""
+        for repair in self._parts(action.repair()):
+            kind = AttackChangeKind.STORED if isinstance(repair, Fault) else AttackChangeKind.OPERATION
+            kind = AttackChangeKind.PROCESS if isinstance(repair, ProcessFault) else kind
+            step = json.dumps(keys_of(repair))
+            await self._claim.record(AttackChange(kind, text or describe_action(action), self._guests, repair=step))
+
+    def _undoes(self, action: Action, change: AttackChange) -> bool:
+        repair = repair_of(change)
         match action:
-            case StartProcess():
-                await self.forget(AttackChangeKind.KILL, action.target)
-            case ThawProcess() | KillProcess():
-                await self.forget(AttackChangeKind.FREEZE, action.target)
-            case ResumeGuests():
-                for vm in action.vms:
-                    await self.forget(AttackChangeKind.PAUSE_VM, vm)
-            case HealLinks():
-                await self._claim.forget(self._is_healed)
-            case op.Resume():
-                await self.forget(AttackChangeKind.DRAIN, self._node_name(action.name))
-            case op.SetCluster():
-                for name, value in action.properties().items():
-                    await self.forget(AttackChangeKind.PROPERTY, name, value)
+            case HealLinks() if change.kind is AttackChangeKind.LINKS:
+                rules = self._driver.link_store.read().rules
+                return without_links(rules, change.links) == rules
+            case ProcessFault() if isinstance(repair, ProcessFault):  # a kill also ends a freeze
+                return repair.target == action.target and repair != action.repair()
+            case Submit(op.Resume(name)):
+                return repair == Submit(op.Resume(name))
+            case Submit(op.SetCluster() as operation) if change.kind is AttackChangeKind.PROPERTY:
+                return operation.properties().get(change.target) == change.original
             case _:
-                pass
+                return repair in self._parts(action)
 
-    async def forget(self, kind: AttackChangeKind, target: str, original: int = 0) -> None:
-        undone = AttackChange(kind, target, self._guests, original)
-        await self._claim.forget(lambda change: replace(change, value=0) == undone)
+    def _parts(self, action: Action | None) -> Sequence[Action]:
+        if isinstance(action, Fault):
+            return action.parts(self._driver.definition)
+        return [] if action is None else [action]
 
-    async def _record(self, kind: AttackChangeKind, target: str, links: tuple[LinkRule, ...] = ()) -> None:
-        await self._claim.record(AttackChange(kind, target, self._guests, links=links))
-
-    def _is_healed(self, change: AttackChange) -> bool:
-        if change.kind is not AttackChangeKind.LINKS or change.guests != self._guests:
-            return False
-        rules = self._driver.link_store.read().rules
-        return without_links(rules, change.links) == rules
-
-    def _node_name(self, name: str) -> str:
-        nodes = self._driver.definition.nodes
-        return next((node.name for node in nodes if name.lower() in (node.name.lower(), str(node.id))), name)
+    def _with_lab_spelling(self, action: Action) -> Action:
+        """Return an operation with its nodes spelled as in the lab, so that its repair is recognized."""
+        if not isinstance(action, Submit):
+            return action
+        known: dict[str, str] = {}
+        for node in self._driver.definition.nodes:
+            known |= {node.name.lower(): node.name, str(node.id): node.name}
+        names = {name: known.get(name.lower(), name) for name in action.names(op.Ref.NODE)}
+        return replace(action.renamed(names, op.Ref.NODE), via="", retry=False)

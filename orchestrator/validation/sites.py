@@ -11,8 +11,9 @@ from typing import Final
 
 from model.cluster.vocabulary import StoreId
 from model.cluster.votes import Configuration, Voter
-from model.scenario.fault_domains import domains, expand
-from model.scenario.faults import KillArray, KillProcess, KillWitness, target_of
+from model.scenario.fault_domains import domains
+from model.scenario.faults import KillProcess
+from model.scenario.targets import ARRAY, WITNESS
 from model.status.view import View
 from orchestrator.observe.documents.json_views import members
 from orchestrator.observe.snapshot import Snapshot
@@ -38,8 +39,7 @@ def site_loss(snapshot: Snapshot) -> list[ReportLine]:
 
 def _losses(snapshot: Snapshot, status: View, target: str) -> Iterator[str]:
     definition = snapshot.definition
-    faults = expand(definition, KillProcess(target))
-    kinds, killed = {fault.kind for fault in faults}, {target_of(fault) for fault in faults}
+    killed = {part.target for part in KillProcess(target).parts(definition)}
     left = {node.id: node for node in members(snapshot) if node.name not in killed}
 
     def survives(voter: Voter) -> bool:
@@ -47,10 +47,10 @@ def _losses(snapshot: Snapshot, status: View, target: str) -> Iterator[str]:
 
     voters = tuple(Voter(row.id, StoreId(0)) for row in status.nodes if row.dynamic_weight)
     votes = Configuration(voters, witness=bool(status.witness_dynamic_weight))
-    witness = (KillWitness if definition.witness_lun is None else KillArray) not in kinds
+    witness = (WITNESS if definition.witness_lun is None else ARRAY) not in killed
     if not left or not votes.is_quorum(survives, witness=witness):
         yield f"loses quorum: {votes.count(survives, witness=witness)} of {votes.votes} votes remain"
-    if KillArray in kinds:
+    if ARRAY in killed:
         yield "loses the only copy of the array"
     wanted = {row.name for row in status.groups if row.desired_online}
     need_mb = sum(group.vm.memory_mb for group in definition.groups if group.name in wanted)

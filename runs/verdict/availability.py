@@ -10,6 +10,7 @@ from typing import Final
 from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
 from model.values import replace
@@ -17,7 +18,7 @@ from model.values import replace
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
-from .records import ClientKind, FaultImpact
+from .records import ClientKind
 from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"

@@ -14,6 +14,7 @@ import msgspec
 from model.history.invariants import ArrayLayout, ExecutedCommand
 from model.history.recorded import RecordedFact
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from model.values import Value
 
 HOSTS: Final = 0
@@ -247,14 +248,6 @@ class ConsoleRead(_Record):
 
 
 # Faults
-
-
-class FaultImpact(Enum):
-    """The outage that a fault accounts for: none, a failover at its start and at its end, or its whole duration."""
-
-    NONE = "none"
-    FAILOVER = "failover"
-    LASTING = "lasting"
 
 
 class FaultBegan(_Record):

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
+from model.scenario.faults import FaultImpact
 
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
@@ -41,7 +42,7 @@ class FaultPeriod:
     def has_caused(self, other: rec.FaultBegan) -> bool:
         """Return True if the guest node of `other` was lost as this fault took effect, or during its recovery."""
         began = self.began
-        if began.kind == GUEST_NODE or began.impact is rec.FaultImpact.NONE:
+        if began.kind == GUEST_NODE or began.impact is FaultImpact.NONE:
             return False
         is_prompt = -NOTICE_S <= other.at_s - began.at_s <= (began.onset_s or NOTICE_S)
         return other.at_s <= self.recovered_s and (is_prompt or other.at_s >= self.repaired_s)

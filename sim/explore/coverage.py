@@ -14,43 +14,19 @@ from typing import Final
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
-from model.scenario.actions import KINDS, name_of
-from model.scenario.faults import (
-    FAULTS,
-    DriftClock,
-    HealLinks,
-    RepairAll,
-    StartAll,
-    StartArray,
-    StartBus,
-    StartIgnoring,
-    StartPrevented,
-    StartProcess,
-    ThawProcess,
-)
+from model.scenario.actions import ActionKind
+from model.scenario.faults import FAULTS, DriftClock
 from sim.checkers.order_counts import CIRCUMSTANCES, ORDERS, count_name
 from sim.faults.schedule import ScheduledAction
 
 PAIR_US: Final = 10 * US_PER_S
 """Two faults within this time form a pair, because the cluster cannot yet have recovered from the first."""
-REPAIRS: Final = frozenset(
-    {
-        StartProcess,
-        StartPrevented,
-        StartIgnoring,
-        ThawProcess,
-        HealLinks,
-        op.Resume,
-        op.Online,
-        StartBus,
-        StartArray,
-        StartAll,
-        RepairAll,
-        DriftClock,
-    }
-)
-NOT_DRAWN: Final = frozenset(kind for kind in FAULTS.values() if not kind.IN_CAMPAIGNS)
-PAIRED: Final = tuple(name.upper() for name, kind in KINDS.items() if kind not in REPAIRS and kind not in NOT_DRAWN)
+DRAWN: Final[dict[str, ActionKind]] = {**op.OPERATIONS, "drain": op.Pause}
+"""The kind of each category of operation or fault that campaigns are meant to cover."""
+for _kind in FAULTS.values():
+    DRAWN.update(dict.fromkeys(_kind.CATEGORIES if _kind.IN_CAMPAIGNS else (), _kind))
+UNPAIRED: Final = frozenset({op.Resume, op.Online, DriftClock, *(kind for kind in FAULTS.values() if kind.IS_REPAIR)})
+PAIRED: Final = tuple(category for category, kind in DRAWN.items() if kind not in UNPAIRED)
 """The faults counted in pairs."""
 PAIR_LINES: Final = 10
 """Maximum number of table rows for missed pairs. A short campaign misses most pairs."""
@@ -58,7 +34,7 @@ PAIR_LINES: Final = 10
 
 @dataclass(slots=True)
 class Coverage:
-    """Counters by name. A pair is "KILL then FREEZE"; a transition is "GROUP_ASSIGNED then DISK_ONLINE" for one VM."""
+    """Counters by name. A pair is "kill then freeze"; a transition is "GROUP_ASSIGNED then DISK_ONLINE" for one VM."""
 
     facts: Counter[str] = field(default_factory=Counter)
     faults: Counter[str] = field(default_factory=Counter)
@@ -100,13 +76,12 @@ def coverage_of(schedule: Iterable[ScheduledAction], facts: Iterable[Fact]) -> C
     coverage = Coverage()
     recent: list[ScheduledAction] = []
     for scheduled in schedule:
-        kind = scheduled.action.kind
-        name = name_of(kind).upper()
+        name = scheduled.action.category
         coverage.faults[name] += 1
-        if kind in REPAIRS:
+        if scheduled.action.kind in UNPAIRED:
             continue
         recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
-        coverage.pairs.update({f"{name_of(old.action.kind).upper()} then {name}" for old in recent})
+        coverage.pairs.update({f"{old.action.category} then {name}" for old in recent})
         recent.append(scheduled)
     kinds: defaultdict[object, list[str]] = defaultdict(list)  # per VM or node
     for fact in facts:
@@ -118,7 +93,7 @@ def coverage_of(schedule: Iterable[ScheduledAction], facts: Iterable[Fact]) -> C
 
 def table(coverage: Coverage) -> Iterator[str]:
     """Yield the lines of the coverage table."""
-    faults = [name.upper() for name, kind in KINDS.items() if kind not in NOT_DRAWN]
+    faults = list(DRAWN)
     kinds = [kind.name for kind in FactKind]
     yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
     for name, known, seen in (("faults", faults, coverage.faults), ("facts", kinds, coverage.facts)):

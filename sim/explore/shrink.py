@@ -19,10 +19,11 @@ from model.cluster.vocabulary import US_PER_S
 from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.lab.short_form import cluster_name
+from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import OWNER_OF
-from model.scenario.faults import CutArray, CutNetwork, CutPeers, CutRoutes, PartitionNodes, RepairAll, target_of
+from model.scenario.faults import CutLinks, PartitionNodes, RepairAll, target_of
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
+from model.scenario.targets import OWNER_OF
 from model.values import replace
 from sim.faults.labs import Plan
 from sim.faults.layout_changes import NEW_VMS, SPARE_LUNS
@@ -201,14 +202,15 @@ def _within(fault: Action, nodes: set[str], vms: set[str], paths: set[str], netw
         target.startswith(("D", "R")) and target.split()[0] not in vms
     ):
         return None
-    if isinstance(fault, CutArray) and fault.link and fault.link not in paths:
-        return None
-    if isinstance(fault, CutNetwork) and fault.link not in networks:
-        return None
-    if not isinstance(fault, CutRoutes | CutPeers | PartitionNodes):
+    if isinstance(fault, CutLinks):
+        has_paths = paths.issuperset(filter(None, fault.ends(LinkKind.ARRAY)))
+        has_networks = all(network in networks for network in fault.ends(LinkKind.NETWORK))
+        has_peers = nodes.issuperset(filter(None, fault.ends(LinkKind.ROUTE, LinkKind.PEERS)))
+        return fault if has_paths and has_networks and has_peers else None
+    if not isinstance(fault, PartitionNodes):
         return fault
     side = tuple(name for name in fault.side if name in nodes)
-    if fault.side and (not side or len(side) == len(nodes)):
+    if not side or len(side) == len(nodes):
         return None
     return replace(fault, side=side)
 

@@ -11,8 +11,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER
 from model.scenario.faults import KillProcess, PartitionNodes
+from model.scenario.targets import LEADER
 
 from .witness_changes import SWITCH_US
 

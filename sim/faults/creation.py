@@ -10,8 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER
-from model.scenario.faults import CrashNode, FreezeProcess, KillAll, KillProcess, PartitionNodes
+from model.scenario.faults import FreezeProcess, KillProcess, PartitionNodes
+from model.scenario.targets import ALL_NODES, LEADER
 
 _Timed: TypeAlias = tuple[int, Action, int | None]
 MAX_EFFECT: Final = 120
@@ -69,7 +69,7 @@ def _trouble(chance: random.Random, hosts: Sequence[str], at: int) -> Iterator[_
     lasts = chance.randrange(1, 25) * US_PER_S
     kind = chance.random()
     if kind < 0.4:
-        yield at - 1, CrashNode(victim, chance.randint(1, MAX_EFFECT)), lasts
+        yield at - 1, KillProcess(victim, at_effect=chance.randint(1, MAX_EFFECT)), lasts
     elif kind < 0.7:
-        fault = chance.choice((KillProcess(victim), FreezeProcess(victim), KillAll()))
+        fault = chance.choice((KillProcess(victim), FreezeProcess(victim), KillProcess(ALL_NODES)))
         yield at + chance.randrange(chance.choice((10_000, 2 * US_PER_S))), fault, lasts

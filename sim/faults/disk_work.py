@@ -14,18 +14,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.identity import disk_path, vhd_path
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import (
-    CrashArray,
-    CrashNode,
-    CrashVm,
-    CutArrayPower,
-    FreezeProcess,
-    HoldPath,
-    KillProcess,
-    PartitionNodes,
-    StartForced,
-)
+from model.scenario.faults import BreakVm, FreezeProcess, HoldPath, KillProcess, PartitionNodes, StartProcess
+from model.scenario.targets import ARRAY, LEADER, OWNER_OF
 
 from .impairments import slow_array
 from .layout_changes import DISK_SIZE, NEW_VMS, SPARE_LUNS, Timed
@@ -170,15 +160,15 @@ class DiskWork:
             (
                 KillProcess(owner),
                 KillProcess(owner),
-                CrashNode(chance.choice((owner, LEADER)), at_effect=effects),
+                KillProcess(chance.choice((owner, LEADER)), at_effect=effects),
                 FreezeProcess(owner),
                 HoldPath(owner, direction="out", delay_s=effects, link="A"),
                 HoldPath(owner, direction="both", delay_s=15 + effects, link="A"),
                 HoldPath(owner, direction="both", delay_s=effects),
-                CrashArray(at_effect=effects),
-                CutArrayPower(),
+                KillProcess(ARRAY, at_effect=effects),
+                KillProcess(ARRAY, lose_cache=True),
                 slow_array(delay_ms=10 * effects),
-                CrashVm(vm),
+                BreakVm(vm),
                 Submit(op.CancelMoveStorage(vm)),
             )
         )
@@ -197,14 +187,14 @@ class DiskWork:
         else:
             for other in self._nodes:
                 yield forced_at, KillProcess(other), lasts
-        yield forced_at + 1, StartForced(node), None
+        yield forced_at + 1, StartProcess(node, "force-quorum"), None
         others = [other for other in self._nodes if other != node]
         if others and chance.random() < FORCING_TWICE:
             second = chance.choice(others)
             again_at = min(forced_at + lasts - US_PER_S, self._end)  # before the two can meet
             yield again_at, KillProcess(node), chance.randrange(5 * US_PER_S, 20 * US_PER_S)
             yield again_at, KillProcess(second), None
-            yield again_at + 1, StartForced(second), None
+            yield again_at + 1, StartProcess(second, "force-quorum"), None
 
 
 def _attach(vm: str, path: str) -> op.Operation:

@@ -18,14 +18,6 @@ def slow_array(delay_ms: float) -> DegradeLinks:
     return DegradeLinks(links=("array",), direction="out", delay=f"{delay_ms:g}ms")
 
 
-def bad_network(chance: random.Random) -> DegradeLinks:
-    """Return a fault that loses, repeats and reorders the messages between all nodes."""
-    delay = f"{chance.randrange(1, 110)}ms"
-    loss = f"{chance.randrange(30)}%"
-    duplicate = f"{chance.randrange(30)}%"
-    return DegradeLinks("", ("bus",), "in", delay=delay, jitter=delay, loss=loss, duplicate=duplicate)
-
-
 def bad_link(chance: random.Random, cluster: ClusterDefinition, target: str) -> DegradeLinks:
     """Return any impairment of some links of one node."""
     choices: list[tuple[str, ...]] = [("bus",), (f"bus:{cluster.buses[0]}",), ("network",)]

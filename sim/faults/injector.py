@@ -7,7 +7,8 @@ scenario files decide which faults occur and when. Rules that also apply to real
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -21,56 +22,40 @@ from model.cluster.vocabulary import (
 )
 from model.cluster.votes import Voter
 from model.errors import Failure
-from model.scenario.actions import Action, Submit, is_role
-from model.scenario.fault_domains import expand, is_domain
-from model.scenario.fault_fields import LEADER, StepTarget
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import (
-    CrashArray,
+    BreakVm,
     CrashMonitor,
-    CrashNode,
     CrashResource,
-    CutArrayPower,
     CutGuestPower,
-    CutPeers,
-    CutRoutes,
     DegradeLinks,
     DriftClock,
     Fault,
-    FaultInVm,
     FreezeProcess,
     GuestFault,
     HangMonitor,
     HideLun,
     HoldPath,
-    KillAll,
-    KillArray,
-    KillBus,
-    KillOrchestrator,
     KillProcess,
-    KillWitness,
+    LinkFault,
     PartitionNodes,
     PauseGuests,
+    PresentLun,
+    ProcessFault,
     RepairAll,
     ResumeGuests,
     SlowTurnOff,
-    SplitGuests,
-    StartAll,
-    StartArray,
-    StartBus,
-    StartIgnoring,
-    StartInMode,
     StartOption,
     StartProcess,
-    StartWitness,
     TargetedFault,
     ThawProcess,
     WipeNode,
 )
 from model.scenario.guest_aims import aimed_vms, default_members
-from model.scenario.injection import NodeRoles, no_such_role, readmissions
-from model.scenario.link_changes import LinkFault
+from model.scenario.injection import NodeRoles, NoSuchRole, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
+from model.scenario.targets import ALL_NODES, BUS, LEADER, TargetKind, is_domain, is_role
 from model.values import replace
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
@@ -104,6 +89,16 @@ class NotElected(NoSuchTarget):
     """No node has the role that the fault names ("leader", "owner of D1") yet, but a node may take it on later."""
 
 
+@contextmanager
+def _finding_targets() -> Iterator[None]:
+    try:
+        yield
+    except NoSuchRole as error:
+        raise NotElected(error.text) from None
+    except Failure as error:
+        raise NoSuchTarget(error.text) from None
+
+
 class FaultInjector:
     def __init__(self, world: CheckedWorld) -> None:
         self._world = world
@@ -113,6 +108,8 @@ class FaultInjector:
         """How many faults have taken effect in a way that `lasting_faults` does not show."""
         self._drifts: dict[NodeId, float] = {}
         self._wiped_runs: dict[NodeId, int] = {}
+        self._repairs: list[Fault] = []
+        """The repairs that a full repair owes, besides those of processes and links."""
         self.requests = SimulatedOperator(world)
         self.other_side: tuple[str, ...] = ()
         """The nodes on the other side of the last partition."""
@@ -143,20 +140,18 @@ class FaultInjector:
             return ""
         if isinstance(fault, Submit):
             return "a leader" if fault.kind is op.Stop and self.leader() is None and self.quorum() else ""
-        everyone = fault.kind in (StartAll, RepairAll)
-        started = (
-            m
-            for m in self._world.machines.values()
-            if everyone or (isinstance(fault, StartProcess | StartInMode) and m.name == fault.target)
-        )
+        starts = StartProcess(ALL_NODES) if isinstance(fault, RepairAll) else fault
+        if not isinstance(starts, StartProcess) or is_domain(starts.target):
+            return ""
+        names = {part.target for part in starts.parts(self._world.definition)}
+        started = (machine for machine in self._world.machines.values() if machine.name in names)
         return next((f"the stop of {machine.name}" for machine in started if self.is_stopping(machine)), "")
 
-    def machine(self, target: str, taken: Collection[str] = ()) -> Machine:
-        """Return the machine for a node name or role, avoiding the names in `taken`. Raises NoSuchTarget."""
+    def machine(self, target: str) -> Machine:
+        """Return the machine for a node name or role. Raises NoSuchTarget."""
         machines = {machine.name: machine for machine in self._world.machines.values()}
-        name = self._roles().resolve(target, taken)
-        if not name:
-            raise NotElected(no_such_role(target))
+        with _finding_targets():
+            name = self._roles().node(target)
         if name not in machines:
             raise NoSuchTarget(f"there is no node '{target}'")
         return machines[name]
@@ -176,12 +171,8 @@ class FaultInjector:
 
     def resolve(self, fault: Action) -> Action:
         """Return the fault or operation with its roles replaced by node names. Raises NoSuchTarget."""
-        if isinstance(fault, Submit):
-            return fault.renamed({role: self.machine(role).name for role in fault.roles()}, op.Ref.NODE)
-        of_node = fault.needs_node() or fault.TARGET is StepTarget.NODE_OR_ALL
-        if not of_node or not isinstance(fault, TargetedFault) or not fault.target or is_domain(fault.target):
-            return fault
-        return replace(fault, target=self.machine(fault.target).name)
+        with _finding_targets():
+            return self._roles().resolved(fault)
 
     # Faults
 
@@ -191,78 +182,81 @@ class FaultInjector:
 
     def inject(self, fault: Action) -> None:
         """Submit an operation, or inject a fault, which may be that of a site or rack. Raises NoSuchTarget."""
+        fault = self.resolve(fault)
         if isinstance(fault, Submit):
-            self._submit(fault.renamed({role: self.machine(role).name for role in fault.roles()}, op.Ref.NODE))
+            self._submit(fault)
             return
-        try:
-            parts = expand(self._world.definition, fault.as_step())
-        except KeyError as error:
-            raise NoSuchTarget(f"there is no {error.args[0]}") from None
+        with _finding_targets():
+            parts = fault.parts(self._world.definition)
         for part in parts:
-            self._inject(part)
+            if part.may_end_quorum:
+                self._world.disturbances.disturbed()
+            self._handle(part)
+            if part in self._repairs:
+                self._repairs.remove(part)
+            repair = part.repair()
+            if repair is not None and not isinstance(repair, ProcessFault | LinkFault):
+                self._repairs.append(repair)
 
-    def _inject(self, fault: Fault) -> None:
+    def _handle(self, fault: Fault) -> None:
         world = self._world
-        if not isinstance(fault, _HARMLESS):
-            world.disturbances.disturbed()
-        if isinstance(fault, GuestFault):
-            self._on_guests(fault)
-            return
-        if isinstance(fault, LinkFault):
-            self._change_links(fault)
-            return
-        if isinstance(fault, TargetedFault) and fault.needs_node():
-            self._on_machine(self.machine(fault.target), fault)
-            return
         match fault:
-            case FaultInVm():
+            case GuestFault():
+                self._on_guests(fault)
+            case LinkFault():
+                self._change_links(fault)
+            case TargetedFault() if fault.nodes():
+                self._on_machine(self.machine(fault.target), fault)
+            case ProcessFault():
+                self._on_service(fault)
+            case BreakVm():
                 self._break_vm(fault.target, fault.fault)
             case CrashResource():
                 for machine in world.machines.values():
                     machine.monitor.kill_resource(fault.target)
-            case KillBus() | StartBus():
-                world.link_table.set_brokers([fault.target], alive=isinstance(fault, StartBus))
-            case KillArray():
-                world.array.kill()
-            case CrashArray():
-                world.array.crash_in = fault.at_effect
-            case CutArrayPower():
-                world.array.lose_power()
-            case HideLun():
-                world.array.mask(LunId(fault.lun))
-            case StartArray():
-                world.array.crash_in = None
-                world.array.restart()
-            case KillWitness():
-                world.share.kill()
-            case StartWitness():
-                world.share.start()
-            case KillAll():
-                for machine in world.machines.values():
-                    machine.kill()
-            case StartAll():
-                for machine in world.machines.values():
-                    self._start(machine, Start.NORMAL)
+            case HideLun() | PresentLun():
+                world.array.mask(LunId(fault.lun), masked=isinstance(fault, HideLun))
             case RepairAll():
                 self._repair_all()
-            case KillOrchestrator():
-                pass  # the simulator has no orchestrator
             case _:
                 raise AssertionError(f"the simulator has no handler for {fault.NAME}")
 
+    def _on_service(self, fault: ProcessFault) -> None:
+        world = self._world
+        match fault, fault.target_kind:
+            case KillProcess() | StartProcess(), TargetKind.BUS:
+                world.link_table.set_brokers([fault.target.removeprefix(BUS)], alive=fault.IS_REPAIR)
+            case KillProcess(lose_cache=True), TargetKind.ARRAY:
+                world.array.lose_power()
+            case KillProcess(at_effect=0), TargetKind.ARRAY:
+                world.array.kill()
+            case KillProcess(at_effect=at_effect), TargetKind.ARRAY:
+                world.array.crash_in = at_effect
+            case StartProcess(), TargetKind.ARRAY:
+                world.array.crash_in = None
+                world.array.restart()
+            case KillProcess(), TargetKind.WITNESS:
+                world.share.kill()
+            case StartProcess(), TargetKind.WITNESS:
+                world.share.start()
+            case KillProcess(), TargetKind.ORCHESTRATOR:
+                pass  # the simulator has no orchestrator
+            case _:
+                raise NoSuchTarget(f"the simulator cannot {fault.NAME} {fault.target}; use `hvc run`")
+
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         match fault:
-            case KillProcess():
+            case KillProcess(at_effect=0):
                 machine.kill()
-            case StartProcess() | StartInMode():
+            case KillProcess():
+                if machine.alive:
+                    machine.crash_in = fault.at_effect
+            case StartProcess():
                 self._start(machine, _START_MODES[fault.mode])
             case FreezeProcess():
                 machine.freeze(fault.at_effect)
             case ThawProcess():
                 machine.thaw()
-            case CrashNode():
-                if machine.alive:
-                    machine.crash_in = fault.at_effect
             case WipeNode():
                 if machine.alive:
                     raise NoSuchTarget(f"cannot wipe {machine.name} while it is running")
@@ -292,10 +286,8 @@ class FaultInjector:
         if action is None:
             raise NoSuchTarget(f"{fault.NAME} needs a guest operating system, which the simulator does not run")
         cluster = self._world.definition
-        try:
+        with _finding_targets():
             vms = aimed_vms(cluster, fault.vms, default_members(cluster), leader="")
-        except Failure as error:
-            raise NoSuchTarget(error.text) from None
         leader = self.machine(LEADER)
         paused = {group.name for group in leader.view().groups if group.paused}
         for vm in vms:
@@ -417,29 +409,12 @@ class FaultInjector:
 
     def _change_links(self, fault: LinkFault) -> None:
         world = self._world
-        try:
-            world.link_table.inject(self._with_names(fault))
-        except Failure as error:
-            raise NoSuchTarget(error.text) from None
+        with _finding_targets():
+            world.link_table.inject(fault)
+        if isinstance(fault, PartitionNodes):
+            self.other_side = fault.other_side(world.definition)
         if isinstance(fault, DegradeLinks) and fault.duration and not fault.every:
             world.after(fault.impairment().lasts_us, self._expire)
-
-    def _with_names(self, fault: LinkFault) -> LinkFault:
-        """Return a link fault with node names in place of all roles. Raises NoSuchTarget."""
-        if isinstance(fault, PartitionNodes):
-            side: list[str] = []
-            for target in fault.side:
-                side.append(self.machine(target, side).name)
-            self.other_side = tuple(m.name for m in self._world.machines.values() if m.name not in side)
-            return PartitionNodes(tuple(side))
-        assert not isinstance(fault, SplitGuests), "the simulator runs no guest operating system"
-        if isinstance(fault, CutRoutes | CutPeers):
-            fault = replace(fault, side=tuple(self.machine(target).name for target in fault.side))
-        return (
-            replace(fault, target=self.machine(fault.target).name)
-            if fault.target and not is_domain(fault.target)
-            else fault
-        )
 
     def _expire(self) -> None:
         """Remove the impairments that have ended, so that the checkers expect a recovery."""
@@ -452,12 +427,12 @@ class FaultInjector:
         world.link_table.set_brokers(world.initial.buses, alive=True)
         world.array.crash_in = None
         world.array.restart()
-        for lun in sorted(world.array.masked):
-            world.array.mask(lun, masked=False)
+        for repair in tuple(self._repairs):
+            with suppress(NoSuchTarget):  # without a leader, no VM can be resumed
+                self.inject(repair)
         world.share.start()
         for machine in world.machines.values():
             machine.crash_in = None
-            machine.off_us = 0
             machine.thaw()
             self._start(machine, Start.NORMAL)
         self._readmit_all(world.now + max(DETECTION_MARGIN_US, takeover_us(world, world.now)))
@@ -534,5 +509,3 @@ _START_MODES: Final[dict[StartOption, Start]] = {
     "prevent-quorum": Start.PREVENTED,
     "ignore-persistent-state": Start.IGNORING,
 }
-_HARMLESS: Final = (StartProcess, StartIgnoring, StartAll, FaultInVm, CrashResource, CrashMonitor, HangMonitor)
-"""The faults that must never cause a loss of quorum. Nor must any operation, except for stopping a node."""

@@ -10,8 +10,8 @@ from model import operations as op
 from model.cluster.definition import EXTENT_BLOCKS, VOLUME_BLOCKS, ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import CrashArray, CrashNode, CrashVm, CutArrayPower, FreezeProcess, HoldPath
+from model.scenario.faults import BreakVm, FreezeProcess, HoldPath, KillProcess
+from model.scenario.targets import ARRAY, LEADER, OWNER_OF
 from model.storage.layers import HEADER_BLOCKS
 
 from .impairments import slow_array
@@ -85,15 +85,15 @@ def _interruption(chance: random.Random, vm: str) -> Action:
     effects = chance.randrange(1, 30)
     return chance.choice(
         (
-            CrashNode(owner, at_effect=effects),
-            CrashNode(LEADER, at_effect=effects),
+            KillProcess(owner, at_effect=effects),
+            KillProcess(LEADER, at_effect=effects),
             FreezeProcess(owner, at_effect=effects),
             HoldPath(owner, direction="out", delay_s=effects, link="A"),
-            CrashArray(at_effect=effects),
-            CutArrayPower(),
+            KillProcess(ARRAY, at_effect=effects),
+            KillProcess(ARRAY, lose_cache=True),
             slow_array(delay_ms=10 * effects),
             Submit(op.CancelMoveStorage(vm)),
-            CrashVm(vm),
+            BreakVm(vm),
             Submit(op.Offline(vm)),
             Submit(op.Pause(owner, drain=True)),
         )

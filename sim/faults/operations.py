@@ -24,8 +24,8 @@ from model.errors import Failure
 from model.formats.toml_groups import POLICY_KEYS
 from model.operations.definition import SET, Field
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER
-from model.scenario.faults import CutPeers, DegradeLinks, FreezeProcess, KillProcess
+from model.scenario.faults import CutLinks, DegradeLinks, FreezeProcess, KillProcess
+from model.scenario.targets import LEADER
 from model.vms import vm_settings
 
 from .labs import Plan
@@ -94,7 +94,7 @@ def operations(
         if trouble < 0.3 and len(nodes) > 1:
             yield at - 1, DegradeLinks(links=("peers",), duplicate="90%"), US_PER_S
         elif trouble < 0.5:
-            loss = chance.choice((KillProcess(LEADER), FreezeProcess(LEADER), CutPeers(LEADER)))
+            loss = chance.choice((KillProcess(LEADER), FreezeProcess(LEADER), CutLinks(LEADER, ("peers",))))
             yield min(at + chance.randrange(COMMIT_US), end - 1), loss, chance.randrange(2, 30) * US_PER_S
 
 

@@ -13,7 +13,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CrashNode, KillAll, StartAll, WipeNode
+from model.scenario.faults import KillProcess, StartProcess, WipeNode
+from model.scenario.targets import ALL_NODES
 
 from .disk_work import FIRST_US, ORDER_US
 from .layout_changes import SPARE_LUNS, Timed
@@ -32,7 +33,7 @@ ROUNDS_S: Final = (0, 10, 30)
 
 def loss_of_all_hosts(cluster: ClusterDefinition) -> list[Action]:
     """Return the faults that leave every host running with an empty store."""
-    return [KillAll(), *(WipeNode(node.name) for node in cluster.nodes), StartAll()]
+    return [KillProcess(ALL_NODES), *(WipeNode(node.name) for node in cluster.nodes), StartProcess(ALL_NODES)]
 
 
 class Recoveries:
@@ -60,7 +61,7 @@ class Recoveries:
         chance = self._chance
         if chance.random() < CRASHING:
             node = chance.choice((self._nodes[0], chance.choice(self._nodes)))
-            yield at, CrashNode(node, at_effect=chance.randrange(1, MAX_EFFECT)), 6 * US_PER_S
+            yield at, KillProcess(node, at_effect=chance.randrange(1, MAX_EFFECT)), 6 * US_PER_S
 
     def _new_cluster(self, at: int) -> Iterator[Timed]:
         chance = self._chance

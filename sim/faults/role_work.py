@@ -11,8 +11,8 @@ from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.resources import FILE_SERVER, NETWORK_NAME
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import CrashMonitor, CrashNode, FreezeProcess, HangMonitor, KillProcess
+from model.scenario.faults import CrashMonitor, FreezeProcess, HangMonitor, KillProcess
+from model.scenario.targets import LEADER, OWNER_OF
 
 from .layout_changes import NEW_VMS, SPARE_LUNS, Timed
 
@@ -57,7 +57,7 @@ def _interruption(chance: random.Random, role: str) -> Action:
     effects = chance.randrange(1, 30)
     return chance.choice(
         (
-            CrashNode(owner, at_effect=effects),
+            KillProcess(owner, at_effect=effects),
             FreezeProcess(owner, at_effect=effects),
             KillProcess(LEADER),
             CrashMonitor(owner),

@@ -19,7 +19,7 @@ from model.cluster.properties import LIMITS, Properties, with_changes
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.errors import Failure
 from model.history.facts import Fact
-from model.scenario.actions import Action, Submit, name_of
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
 from model.scenario.scenario import OK
 from model.status.lun_survey import LunKind
@@ -33,7 +33,7 @@ from sim.world.interface import InvariantViolation
 
 from .injector import DETECTION_MARGIN_US, FaultInjector, NoSuchTarget
 from .labs import Plan
-from .schedule import ScheduledAction, draw, repair_of
+from .schedule import ScheduledAction, draw
 
 HEAL_LIMIT_S = 900  # sum of all protocol waits that can follow the last fault: arbitration, group wait and restarts
 
@@ -137,7 +137,7 @@ class FaultPlayer:
             self._perform(at, fault)
         except NoSuchTarget:
             return
-        repair = repair_of(fault)
+        repair = fault.repair()
         if scheduled.repair_after_us is not None and repair is not None:
             self._order += 1
             heappush(
@@ -260,7 +260,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
         broken = f"seed {seed}, {world.now / US_PER_S:.3f} s: a core failed: {where(error)}"
     counts = dict(world.checker.counts)
     counts["acknowledged"] = world.clients.acknowledged_count
-    faults = dict(Counter(name_of(scheduled.action.kind).upper() for scheduled in play.performed))
+    faults = dict(Counter(scheduled.action.category for scheduled in play.performed))
     return SeedVerdict(
         seed=seed,
         ok=not broken,

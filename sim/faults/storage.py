@@ -10,8 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import OWNER_OF
-from model.scenario.faults import CrashArray, CrashNode, CrashVm, FreezeProcess, HoldPath, KillProcess
+from model.scenario.faults import BreakVm, FreezeProcess, HoldPath, KillProcess
+from model.scenario.targets import ARRAY, OWNER_OF
 
 FOLLOW_LOW_US: Final = 1_000
 FOLLOW_DECADES: Final = 3.5
@@ -54,12 +54,12 @@ def _interruption(chance: random.Random, vm: str) -> Action:
     return chance.choice(
         (
             KillProcess(owner),
-            CrashNode(owner, at_effect=effects),
+            KillProcess(owner, at_effect=effects),
             FreezeProcess(owner, at_effect=effects),
             HoldPath(owner, direction="out", delay_s=effects, link="A"),
-            CrashArray(at_effect=effects),
+            KillProcess(ARRAY, at_effect=effects),
             Submit(op.TakeCheckpoint(vm), retry=True),
-            CrashVm(vm),
+            BreakVm(vm),
             Submit(op.Move(vm)),
         )
     )

@@ -11,8 +11,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import problems, with_changes
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER
-from model.scenario.faults import CutPeers, FreezeProcess, KillProcess, PartitionNodes
+from model.scenario.faults import CutLinks, FreezeProcess, KillProcess, PartitionNodes
+from model.scenario.targets import LEADER
 
 from .operations import COMMIT_US
 
@@ -57,7 +57,7 @@ def timing_changes(
                 yield before, KillProcess(absent), lasts
                 yield at, PartitionNodes(side=(absent,)), lasts + 30 * US_PER_S
             case 1 | 2 if len(nodes) > 1:  # the leader applies the change, but only some followers learn of it
-                yield during, chance.choice((PartitionNodes(side=(LEADER,)), CutPeers(LEADER))), lasts
+                yield during, chance.choice((PartitionNodes(side=(LEADER,)), CutLinks(LEADER, ("peers",)))), lasts
             case 3:
                 yield during, KillProcess(chance.choice((LEADER, *nodes))), chance.randrange(1, 5 * US_PER_S)
             case 4:

@@ -10,8 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import MAX_LUNS, US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER
-from model.scenario.faults import KillProcess, KillWitness, PartitionNodes
+from model.scenario.faults import KillProcess, PartitionNodes
+from model.scenario.targets import LEADER, WITNESS
 
 REPLACING: Final = 0.25
 """Fraction of histories in which an operator replaces the witness."""
@@ -51,7 +51,7 @@ def witness_changes(
         during = at + chance.randrange(SWITCH_US)
         match chance.randrange(6):
             case 0 if before > file_since:
-                yield before, KillWitness(), lasts
+                yield before, KillProcess(WITNESS), lasts
             case 1 if len(nodes) > 1:  # a node misses the change, and returns cut off, with the old witness in its log
                 absent = chance.choice(nodes)
                 yield before, KillProcess(absent), lasts

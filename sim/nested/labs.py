@@ -14,17 +14,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import OWNER_OF
-from model.scenario.faults import (
-    CutArray,
-    CutPeers,
-    CutRoutes,
-    FreezeProcess,
-    KillWitness,
-    PartitionNodes,
-    TargetedFault,
-    WipeNode,
-)
+from model.scenario.faults import CutLinks, FreezeProcess, PartitionNodes
+from model.scenario.targets import OWNER_OF
 from model.values import replace
 from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import ScheduledAction, draw
@@ -38,7 +29,7 @@ ENFORCED_ANTI_AFFINITY: Final = "cluster_enforced_anti_affinity"
 
 _OF_VOTES: Final = (op.SetNode, op.RemoveNode, op.AddNode, op.SetCluster)
 """The operations that are drawn at random. Others could keep a guest node, and so its cluster, down for good."""
-_NOT_IN_VMS: Final = frozenset({WipeNode, op.SetQuorum, KillWitness})
+_NOT_IN_VMS: Final = frozenset({"wipe", "set-quorum", "kill-witness"})
 """What does not apply to guest nodes.
 
 Their store is on the host cluster's array, they have no witness server, and the spare witness LUNs belong to the hosts.
@@ -101,7 +92,9 @@ class NestedPlan:
         )
         drawn = draw(self.guests, seed + 1_000_003)
         guests = (
-            _renamed_fault(scheduled, self._nodes()) for scheduled in drawn if scheduled.action.kind not in _NOT_IN_VMS
+            _renamed_fault(scheduled, self._nodes())
+            for scheduled in drawn
+            if scheduled.action.category not in _NOT_IN_VMS
         )
         return hosts, tuple(guests)
 
@@ -130,7 +123,9 @@ class NestedPlan:
             if chance.random() < 0.7:
                 yield ScheduledAction(at, FreezeProcess(target), lasts)
                 if chance.random() < 0.4:  # the host cannot reach the array right after it thaws
-                    yield ScheduledAction(at + 1, CutArray(target), lasts + chance.randrange(1, 40) * US_PER_S)
+                    yield ScheduledAction(
+                        at + 1, CutLinks(target, ("array",)), lasts + chance.randrange(1, 40) * US_PER_S
+                    )
             else:
                 yield ScheduledAction(at, PartitionNodes(side=(target,)), lasts)
         for _ in range(chance.randrange(6) if self.hosts.nodes > 1 and not self.pinned else 0):
@@ -161,10 +156,8 @@ def _renamed_fault(scheduled: ScheduledAction, names: Mapping[str, str]) -> Sche
     action, names = scheduled.action, {**names, **{OWNER_OF + old: OWNER_OF + new for old, new in names.items()}}
     if isinstance(action, Submit):
         action = replace(action.renamed(names, *op.Ref), via=names.get(action.via, action.via))
-    if isinstance(action, TargetedFault):
-        action = replace(action, target=names.get(action.target, action.target))
-    if isinstance(action, CutRoutes | CutPeers | PartitionNodes):
-        action = replace(action, side=tuple(names.get(name, name) for name in action.side))
+    else:
+        action = action.renamed(names)
     return replace(scheduled, action=action)
 
 

@@ -12,8 +12,9 @@ from typing import Final
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
-from model.scenario.actions import Action, Submit, name_of
-from model.scenario.faults import CrashArray, CrashVm, CutArrayPower, DegradeLinks, HealLinks, KillArray, StartArray
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import BreakVm, DegradeLinks, HealLinks, ProcessFault
+from model.scenario.targets import ARRAY
 from sim.checkers.lab import PartitionChecker
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import FaultPlayer, SeedVerdict, heal_limit_us, infrequent_gc, where
@@ -22,8 +23,6 @@ from sim.world.interface import InvariantViolation
 
 from .labs import NestedPlan
 from .world import NestedLab
-
-OF_THE_ARRAY: Final = frozenset({KillArray, CrashArray, CutArrayPower, StartArray})
 
 POLL_US: Final = 60 * US_PER_S
 
@@ -42,7 +41,7 @@ class NestedVerdict:
 def _is_of_the_array(action: Action) -> bool:
     if isinstance(action, DegradeLinks | HealLinks):
         return not action.target and action.links == ("array",)
-    return action.kind in OF_THE_ARRAY
+    return isinstance(action, ProcessFault) and action.target == ARRAY
 
 
 class _Both:
@@ -101,7 +100,7 @@ class _Both:
                     self._operator.inject(Submit(op.Online(node.name)))
             elif node.vm.injected.failed or not node.alive:
                 with suppress(NoSuchTarget):
-                    self._operator.inject(CrashVm(node.name))
+                    self._operator.inject(BreakVm(node.name))
 
 
 def run_nested(plan: NestedPlan, seed: int) -> NestedVerdict:
@@ -148,7 +147,7 @@ def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: flo
     counts["acknowledged"] = nested.hosts.clients.acknowledged_count + nested.guests.clients.acknowledged_count
     facts = sorted([*nested.hosts.facts, *nested.guests.facts], key=lambda fact: fact.at)
     performed = tuple(sorted((*hosts, *guests), key=lambda scheduled: scheduled.at_us))
-    faults = dict(Counter(name_of(scheduled.action.kind).upper() for scheduled in performed))
+    faults = dict(Counter(scheduled.action.category for scheduled in performed))
     verdict = SeedVerdict(
         seed=seed,
         ok=not broken,

@@ -6,16 +6,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
+from model.errors import Failure
 from model.history.facts import Fact, FactKind
 from model.lab.lab import Lab as LabFile
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_domains import expand
-from model.scenario.faults import LAB_WIDE_FAULTS, CrashVm, Fault, KillBus, KillProcess, PartitionNodes, StartBus
-from model.scenario.nested import merge_observations, shared_with, targets_guests
+from model.scenario.faults import BreakVm, Fault, KillProcess, PartitionNodes, ProcessFault
+from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.replies import PollReply
 from model.scenario.scenario import (
     Expectation,
@@ -24,6 +23,7 @@ from model.scenario.scenario import (
     with_clients,
     with_events,
 )
+from model.scenario.targets import TargetKind
 from model.status import health
 from model.status.cluster_view import ClusterView
 from model.values import replace
@@ -33,7 +33,6 @@ from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.lab_state import checked_state, cluster_view, lab_state
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.faults.injector import FaultInjector, NoSuchTarget
-from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
 
 HEALTHY_WITHIN_S = 60
@@ -151,11 +150,6 @@ class OneCluster:
         return tuple(self.hosts.world.facts)
 
 
-# Faults on the links and the array that both clusters use.
-
-SHARED: Final = LAB_WIDE_FAULTS | OF_THE_ARRAY | {KillBus, StartBus}
-
-
 class TwoClusters:
     """The lab of a scenario with a guest cluster. Each fault goes to the cluster that it targets, or to both."""
 
@@ -187,7 +181,7 @@ class TwoClusters:
 
     def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
-        level = self.guests if fault is not None and targets_guests(fault, self._definition) else self.hosts
+        level = self.guests if fault is not None and targets_nested(fault, self._definition) else self.hosts
         return level.injector.waits_for(fault) or self.guests.injector.waits_for(None)
 
     def fault_state(self) -> object:
@@ -197,33 +191,36 @@ class TwoClusters:
     def inject(self, fault: Action) -> Action:
         """Inject a fault and return it unchanged. Raises NoSuchTarget."""
         if isinstance(fault, Submit):
-            level = self.guests if targets_guests(fault, self._definition) else self.hosts
+            level = self.guests if targets_nested(fault, self._definition) else self.hosts
             level.injector.inject(fault)
             if level is self.hosts:
                 self._nested.guests.disturbances.disturbed()
             return fault
         try:
-            parts = expand(self.hosts.world.definition, fault)
-        except KeyError as error:
-            raise NoSuchTarget(f"there is no {error.args[0]}") from None
+            parts = fault.parts(self.hosts.world.definition)
+        except Failure as error:
+            raise NoSuchTarget(error.text) from None
         for part in parts:
             self._inject(part)
         return fault
 
     def _inject(self, fault: Fault) -> None:
-        if isinstance(fault, KillProcess) and targets_guests(fault, self._definition):
+        if isinstance(fault, KillProcess) and targets_nested(fault, self._definition):
             # Killing a guest node's process also ends its VM.
             node = self.guests.injector.machine(fault.target)
             if not node.alive:
                 return
-            fault = CrashVm(node.name)
-        level = self.guests if targets_guests(fault, self._definition) else self.hosts
+            fault = BreakVm(node.name)
+        level = self.guests if targets_nested(fault, self._definition) else self.hosts
         if isinstance(fault, PartitionNodes):
             self._partitioned = level
         level.injector.inject(fault)
         if level is self.hosts:
             self._nested.guests.disturbances.disturbed()
-            if fault.kind in SHARED and (shared := shared_with(fault, self._definition)) is not None:
+            # Each simulated cluster has its own copy of the array and the brokers, which real clusters share.
+            is_copied = isinstance(fault, ProcessFault) and fault.target_kind in (TargetKind.ARRAY, TargetKind.BUS)
+            shared = fault if is_copied else shared_with(fault, self._definition)
+            if shared is not None:
                 self.guests.injector.inject(shared)
 
     @property
@@ -233,7 +230,7 @@ class TwoClusters:
 
     def last_reply(self, fault: Action) -> PollReply:
         """Return the poll for the reply to `fault`, which must be the latest request."""
-        return (self.guests if targets_guests(fault, self._definition) else self.hosts).injector.last_reply
+        return (self.guests if targets_nested(fault, self._definition) else self.hosts).injector.last_reply
 
     def observe(self, expect: Expectation | None = None) -> Observation:
         return merge_observations(self.hosts.observe(expect), self.guests.observe(expect))

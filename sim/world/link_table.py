@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from model.cluster.vocabulary import NodeId
 from model.links.carried import carried_faults, disconnected_buses
 from model.links.table import WITNESS_END, Direction, Hop, LinkKind, LinkRule, unexpired
-from model.scenario.link_changes import LinkFault, rules_after
+from model.scenario.faults import LinkFault
+from model.scenario.link_changes import rules_after
 
 from .network import BETWEEN_NODES
 from .vm import Datacenter, SimulatedHost

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, NodeDefinition
 from model.cluster.vocabulary import NodeId
 from model.scenario.actions import describe_action
-from model.scenario.fault_domains import domains, expand
+from model.scenario.fault_domains import domains
 from model.scenario.faults import FAULTS
 
 NODES = (
@@ -33,24 +31,25 @@ def test_racks_are_qualified_only_if_their_names_repeat() -> None:
 
 CASES = [
     ("", "", "kill site:A", "kill a1, kill a2"),
-    ("A", "A", "kill site:A", "kill a1, kill a2, witness_kill, san_kill"),
-    ("A", "AB", "kill site:A", "kill a1, kill a2, witness_kill"),
+    ("A", "A", "kill site:A", "kill a1, kill a2, kill witness, kill san"),
+    ("A", "AB", "kill site:A", "kill a1, kill a2, kill witness"),
     ("A", "A", "kill rack:R2", "kill a2"),
-    ("W", "A", "kill site:W", "witness_kill"),
-    ("B", "B", "start site:B", "san_start, witness_start, start b"),
-    ("", "", "cut site:B", "cut_routes b a1 a2 c, cut_witness b, cut_array b A"),
-    ("W", "AB", "cut site:B", "cut_routes b a1 a2 c, cut_witness b"),
-    ("A", "A", "cut rack:R2", "cut_routes a2 a1 b c, cut_witness a2, cut_array a2 A"),
-    ("W", "", "cut site:W", "cut_witness a1, cut_witness a2, cut_witness b, cut_witness c"),
-    ("B", "BC", "cut site:B", "cut_routes b a1 a2 c, cut_witness a1, cut_witness a2, cut_witness c"),
-    ("W", "", "cut site:B site:C", "cut_routes b c"),
-    ("W", "BC", "cut site:B site:C", "cut_routes b c"),
-    ("B", "C", "cut site:B site:C", "cut_routes b c, cut_witness c, cut_array b A"),
-    ("C", "B", "cut site:B site:C", "cut_routes b c, cut_witness b, cut_array c A"),
-    ("W", "A", "cut site:B site:W", "cut_witness b"),
+    ("W", "A", "kill site:W", "kill witness"),
+    ("B", "B", "start site:B", "start san, start witness, start b"),
+    ("", "", "cut site:B", "cut b route:a1 route:a2 route:c, cut b witness, cut b array:A"),
+    ("W", "AB", "cut site:B", "cut b route:a1 route:a2 route:c, cut b witness"),
+    ("A", "A", "cut rack:R2", "cut a2 route:a1 route:b route:c, cut a2 witness, cut a2 array:A"),
+    ("W", "", "cut site:W", "cut a1 witness, cut a2 witness, cut b witness, cut c witness"),
+    ("B", "BC", "cut site:B", "cut b route:a1 route:a2 route:c, cut a1 witness, cut a2 witness, cut c witness"),
+    ("W", "", "cut site:B site:C", "cut b route:c"),
+    ("W", "BC", "cut site:B site:C", "cut b route:c"),
+    ("B", "C", "cut site:B site:C", "cut b route:c, cut c witness, cut b array:A"),
+    ("C", "B", "cut site:B site:C", "cut b route:c, cut b witness, cut c array:A"),
+    ("W", "A", "cut site:B site:W", "cut b witness"),
     ("", "", "heal site:B site:C", "heal b, heal c"),
     ("A", "A", "heal site:A", "heal a1, heal a2, heal b witness, heal b array, heal c witness, heal c array"),
     ("", "", "kill b", "kill b"),
+    ("A", "A", "kill all", "kill a1, kill a2, kill b, kill c"),
 ]
 
 
@@ -59,6 +58,5 @@ def test_fault_of_a_domain_expands_to_its_parts(witness: str, array: str, fault:
     """Each case gives the witness's site, the array's sites, the fault and its parts."""
     kind, target, *side = fault.split()
     values = {"target": target, "links": side} if side else {"target": target}
-    parts = expand(cluster(witness, array), FAULTS[kind].from_values(values))
-    lines = [re.sub(r"\w+=", "", describe_action(part)).replace(",", " ") for part in parts]
-    assert ", ".join(lines) == expected
+    parts = FAULTS[kind].from_values(values).parts(cluster(witness, array))
+    assert ", ".join(map(describe_action, parts)) == expected

@@ -73,10 +73,10 @@ def test_options_become_fields(line: str, expected: Fault, handler: AsyncMock) -
             'do = "degrade", target = "site:A", side = "site:B", loss = "1%"',
             faults.DegradeLinks("site:A", ("site:B",), loss="1%"),
         ),
-        ('do = "crash", target = "leader", at_effect = 7.0', faults.CrashNode("leader", at_effect=7)),
+        ('do = "crash", target = "leader", at_effect = 7.0', faults.KillProcess("leader", at_effect=7)),
         ('do = "cut", target = "site:A", side = "site:B"', faults.CutLinks("site:A", ("site:B",))),
-        ('do = "start", target = "HyperV-1", mode = "force-quorum"', faults.StartForced("HyperV-1")),
-        ('do = "break_vm", target = "D1", fault = "virus"', faults.InfectVm("D1")),
+        ('do = "start", target = "HyperV-1", mode = "force-quorum"', faults.StartProcess("HyperV-1", "force-quorum")),
+        ('do = "break_vm", target = "D1", fault = "virus"', faults.BreakVm("D1", "virus")),
     ],
 )
 def test_other_spelling_of_a_step_is_read_and_written_back(keys: str, expected: Fault) -> None:

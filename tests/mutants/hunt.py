@@ -20,8 +20,8 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.operations import OPERATIONS
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import KillArray, KillProcess, StartAll
+from model.scenario.faults import KillProcess, StartProcess
+from model.scenario.targets import LEADER, OWNER_OF
 from model.values import replace
 from sim.explore.shrink import History
 from sim.faults.labs import disk_plan
@@ -137,14 +137,14 @@ def burst_of(seed: int) -> History:
     facts = run_history(plan, seed, [first], keep_facts=True).facts
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
     then = rng.choice(steps or [at]) - rng.randrange(2 * LINK_HIGH_US)
-    return History(plan, seed, (first, ScheduledAction(then, KillArray(), US_PER_S // 10)))
+    return History(plan, seed, (first, ScheduledAction(then, KillProcess("san"), US_PER_S // 10)))
 
 
 def last_node_of(seed: int) -> History:
     """Return a short extra run, in which all hosts but one die in turn and then start at the same moment."""
     lab = LABS[seed % len(LABS)]
     victims = random.Random(f"{seed}/last").sample(range(1, lab.nodes + 1), lab.nodes - 1)
-    faults = [*(KillProcess(f"HyperV-{node}") for node in victims), StartAll()]
+    faults = [*(KillProcess(f"HyperV-{node}") for node in victims), StartProcess("all")]
     gap_s = AFTER_S * (SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0)
     schedule = [ScheduledAction(int(step * gap_s * US_PER_S), fault) for step, fault in enumerate(faults, 1)]
     return History(replace(lab, minutes=(len(faults) + 1) * gap_s / 60), seed, tuple(schedule))

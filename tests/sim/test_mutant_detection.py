@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import KillProcess, StartForced
+from model.scenario.faults import KillProcess
 from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
@@ -39,7 +39,7 @@ def test_fault_that_violates_an_invariant_at_once_is_recorded_for_replay() -> No
     with applied(mutant):
         verdict = stored.load(mutant).history.run()
     last = verdict.performed[-1]
-    assert (last.action.kind, last.at_us / US_PER_S) == (StartForced, verdict.virtual_s)
+    assert (last.action.category, last.at_us / US_PER_S) == ("start-force-quorum", verdict.virtual_s)
 
 
 def test_missing_or_harmless_scenario_needs_a_new_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

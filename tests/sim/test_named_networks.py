@@ -9,7 +9,7 @@ from model.cluster.layout import without_database
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.lab import scenario_file
-from model.scenario.faults import CutBuses, KillAll, KillBus, KillProcess, StartAll, StartForced, StartProcess, WipeNode
+from model.scenario.faults import CutLinks, KillProcess, StartProcess, WipeNode
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -42,11 +42,11 @@ def seconds_to_move(world: CheckedWorld, *vms: str) -> float:
 
 def test_cluster_does_not_run_on_a_disabled_network() -> None:
     world, faults = lab(LAN_AND_SPARE)
-    faults.inject(KillBus("A"))
+    faults.inject(KillProcess("bus-A"))
     wait(world, 60)
     began = world.now
-    faults.inject(KillAll())
-    faults.inject(StartAll())
+    faults.inject(KillProcess("all"))
+    faults.inject(StartProcess("all"))
     wait(world, 60)
     assert since(world, began, FactKind.QUORUM_HELD) == []
 
@@ -57,7 +57,7 @@ def test_cluster_moves_to_another_network_without_an_incident(nodes: int) -> Non
     began = world.now
     move_to_spare(world)
     wait(world, 2)
-    faults.inject(KillBus("A"))
+    faults.inject(KillProcess("bus-A"))
     wait(world, 60)
     events = {fact.kind for fact in since(world, began) if fact.kind.event_id}
     assert events == {FactKind.CORE_RESOURCE_FAILED, FactKind.CORE_RESOURCE_CHANGED}, "the cluster's address was on LAN"
@@ -70,7 +70,7 @@ def test_node_with_old_roles_finds_the_cluster(is_wiped: bool) -> None:
     faults.inject(KillProcess("HyperV-3"))
     wait(world, 30)
     move_to_spare(world)
-    faults.inject(KillBus("A"))
+    faults.inject(KillProcess("bus-A"))
     if is_wiped:
         faults.inject(WipeNode("HyperV-3"))
     faults.inject(StartProcess("HyperV-3"))
@@ -83,7 +83,7 @@ def test_new_roles_outlast_a_restart_of_all_nodes() -> None:
     world, faults = lab(LAN_AND_SPARE)
     move_to_spare(world)
     wait(world, 3)
-    for fault in (KillBus("A"), KillAll(), StartAll()):
+    for fault in (KillProcess("bus-A"), KillProcess("all"), StartProcess("all")):
         faults.inject(fault)
     wait(world, 90)
     assert owners(world).keys() == {"D1", "D2"}
@@ -95,11 +95,11 @@ def test_both_sides_of_forced_quorum_find_each_other_although_each_has_disabled_
     wait(world, 30)
     perform(world, op.SetNetwork("LAN", role="none"))
     wait(world, 3)
-    faults.inject(KillAll())
-    faults.inject(StartForced("HyperV-3"))
+    faults.inject(KillProcess("all"))
+    faults.inject(StartProcess("HyperV-3", "force-quorum"))
     wait(world, 30)
     perform(world, op.SetNetwork("Back", role="none"))
-    faults.inject(StartAll())
+    faults.inject(StartProcess("all"))
     wait(world, 90)
     assert [machine.core.definition.enabled_buses for machine in world.machines.values()] == [("A",)] * 3
 
@@ -112,9 +112,9 @@ def test_wiped_hosts_keep_the_networks_of_the_lab_file() -> None:
 def test_faults_of_a_disabled_network_log_nothing() -> None:
     world, faults = lab(LAN_AND_SPARE)
     began = world.now
-    faults.inject(CutBuses("HyperV-2", link="B"))
+    faults.inject(CutLinks("HyperV-2", ("bus:B",)))
     wait(world, 30)
-    faults.inject(KillBus("B"))
+    faults.inject(KillProcess("bus-B"))
     wait(world, 30)
     assert [fact for fact in since(world, began) if fact.kind.event_id] == []
 

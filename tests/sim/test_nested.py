@@ -7,8 +7,8 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Submit
-from model.scenario.fault_fields import OWNER_OF
-from model.scenario.faults import FreezeProcess, KillArray, KillProcess, StartAll, StartArray, ThawProcess
+from model.scenario.faults import FreezeProcess, KillProcess, StartProcess, ThawProcess
+from model.scenario.targets import OWNER_OF
 from sim.explore.campaign import Campaign, Pool, explore
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -52,7 +52,7 @@ def test_guest_node_dies_with_its_host_and_restarts_with_its_vm() -> None:
     assert node.alive
     assert node.saved.store == before.store
     assert node.saved.incarnation > before.incarnation
-    lab.hosts.inject(StartAll())
+    lab.hosts.inject(StartProcess("all"))
     lab.assert_healthy_within(60)
 
 
@@ -91,14 +91,14 @@ def test_stale_guest_node_stops_at_its_first_save() -> None:
 def test_guest_node_blocks_while_its_disk_is_unavailable() -> None:
     """A save is a write to the VM's disk, and later effects wait until it completes."""
     lab = Lab()
-    lab.hosts.inject(KillArray())
+    lab.hosts.inject(KillProcess("san"))
     lab.nested.guests.machines[lab.nested.guests.nodes["G1"].node].kill()
     lab.nested.guests.nodes["G1"].start()
     saves = lab.nested.counts["saves"]
     lab.wait(3)
     assert lab.nested.counts["saves"] == saves
     assert lab.nested.guests.nodes["G1"].ticket != 0
-    lab.hosts.inject(StartArray())
+    lab.hosts.inject(StartProcess("san"))
     lab.assert_healthy_within(60)
     assert lab.nested.counts["saves"] > saves
 

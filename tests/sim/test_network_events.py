@@ -7,16 +7,7 @@ import pytest
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state
 from model.cluster.vocabulary import NodeId
 from model.links.table import Direction, LinkKind
-from model.scenario.faults import (
-    CutBuses,
-    CutRoutes,
-    HealLinks,
-    KillBus,
-    KillProcess,
-    RepairAll,
-    StartBus,
-    StartProcess,
-)
+from model.scenario.faults import CutLinks, HealLinks, KillProcess, RepairAll, StartProcess
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import cluster_view
 from sim.faults.injector import FaultInjector
@@ -61,10 +52,10 @@ def test_pulled_cable_fails_one_interface_and_the_network_stays_up(nodes: int, d
 @SIZES
 def test_dead_switch_is_a_network_that_is_down(nodes: int) -> None:
     world, faults = lab(nodes)
-    faults.inject(KillBus("A"))
+    faults.inject(KillProcess("bus-A"))
     wait(world, NOTICED_S)
     assert events(world) == [*((1127, "A", node) for node in world.machines), (1130, "A", None)]
-    faults.inject(StartBus("A"))
+    faults.inject(StartProcess("bus-A"))
     wait(world, NOTICED_S)
     assert events(world)[nodes + 1 :] == [*((1125, "A", node) for node in world.machines), (1128, "A", None)]
 
@@ -74,7 +65,7 @@ def test_dead_switch_is_a_network_that_is_down(nodes: int) -> None:
 def test_node_that_dies_and_returns_changes_no_state(nodes: int, network_is_down: bool) -> None:
     world, faults = lab(nodes)
     if network_is_down:
-        faults.inject(KillBus("A"))
+        faults.inject(KillProcess("bus-A"))
         wait(world, NOTICED_S)
     before = events(world)
     name = world.machines[follower_of(world)].name
@@ -86,7 +77,7 @@ def test_node_that_dies_and_returns_changes_no_state(nodes: int, network_is_down
 
 def test_short_outage_changes_no_state() -> None:
     world, faults = lab(3)
-    faults.inject(CutBuses("HyperV-1", link="A"))
+    faults.inject(CutLinks("HyperV-1", ("bus:A",)))
     wait(world, 3)
     faults.inject(HealLinks())
     wait(world, NOTICED_S)
@@ -113,7 +104,7 @@ def test_states_follow_the_routes(unheard: list[tuple[NodeId, NodeId]], interfac
 def test_two_followers_that_lose_each_other_partition_the_networks() -> None:
     world, faults = lab(3)
     one, other = (machine for machine in world.machines.values() if machine is not leader(world))
-    faults.inject(CutRoutes(one.name, side=(other.name,)))
+    faults.inject(CutLinks.of(one.name, LinkKind.ROUTE, other.name))
     wait(world, NOTICED_S)
     on_a = [event for event in events(world) if event[1] == "A"]
     assert on_a == [(1126, "A", one.node), (1126, "A", other.node), (1129, "A", None)]
@@ -124,7 +115,7 @@ def test_table_of_network_faults(fault: NetworkFault) -> None:
     """The simulator has no connections, so a frozen broker is the same as a dead one."""
     world, faults = lab(3)
     for bus in fault.buses:
-        faults.inject(CutBuses("HyperV-3", link=bus) if fault.verb == "pull" else KillBus(bus))
+        faults.inject(CutLinks.of("HyperV-3", LinkKind.BUS, bus) if fault.verb == "pull" else KillProcess(f"bus-{bus}"))
     wait(world, 3 * NOTICED_S)
     assert outcome_of(cluster_view(world)) == fault.outcome
     assert [event for event, _, _ in events(world)] == fault.events

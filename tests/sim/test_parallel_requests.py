@@ -7,7 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CrashVm, DegradeLinks
+from model.scenario.faults import BreakVm, DegradeLinks
 from node.core.database.database import Database
 from node.core.database.requests import MAX_RECORDS
 from node.core.interface import events as ev
@@ -196,7 +196,7 @@ def test_waiting_operation_ends_with_the_reason(world: CheckedWorld) -> None:
 def test_offline_request_ends_if_the_group_fails_meanwhile(world: CheckedWorld) -> None:
     machine = leader(world)
     machine.deliver(ev.Requested(0, Request(op.Offline("D2"))))
-    FaultInjector(world).inject(CrashVm("D2"))
+    FaultInjector(world).inject(BreakVm("D2"))
     wait(world, 10)
     assert not machine.replies[0].ok
     assert "D2 failed while it was stopping" in machine.replies[0].text

@@ -12,17 +12,14 @@ from model.cluster.policy import Policy, Priority
 from model.cluster.vm import Vm
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
+from model.links.table import LinkKind
 from model.scenario.faults import (
-    CutArray,
-    CutBuses,
-    CutNetwork,
-    CutPeers,
-    CutRoutes,
+    CutLinks,
     Fault,
     FreezeProcess,
     HealLinks,
     HoldPath,
-    KillBus,
+    KillProcess,
     PartitionNodes,
     ThawProcess,
 )
@@ -50,10 +47,10 @@ def problems(world: CheckedWorld) -> list[str]:
 @pytest.mark.parametrize(
     ("fault", "expected"),
     [
-        (CutBuses("HyperV-1", "in", link="A"), "HyperV-1 has lost heartbeat network A"),
-        (CutBuses("HyperV-1", "out", link="B"), "HyperV-1 has lost heartbeat network B"),
-        (CutArray("HyperV-2"), "HyperV-2 has no path to the array"),
-        (CutArray("HyperV-2", link="A"), "HyperV-2 has lost path A to the array"),
+        (CutLinks("HyperV-1", ("bus:A",), "in"), "HyperV-1 has lost heartbeat network A"),
+        (CutLinks("HyperV-1", ("bus:B",), "out"), "HyperV-1 has lost heartbeat network B"),
+        (CutLinks("HyperV-2", ("array",)), "HyperV-2 has no path to the array"),
+        (CutLinks("HyperV-2", ("array:A",)), "HyperV-2 has lost path A to the array"),
     ],
 )
 def test_lost_link_degrades_the_lab_until_it_is_healed(fault: Fault, expected: str) -> None:
@@ -66,7 +63,7 @@ def test_lost_link_degrades_the_lab_until_it_is_healed(fault: Fault, expected: s
 
 def test_silent_broker_is_reported_once() -> None:
     world = running(Plan(nodes=3, vms=1), 1)
-    inject(world, KillBus("A"), 15)
+    inject(world, KillProcess("bus-A"), 15)
     assert problems(world) == ["bus-A is dead"]
     assert snapshot(world).unhealthy() == ["no two nodes reach each other on network A"]  # it knows of no process
 
@@ -94,17 +91,17 @@ def test_large_cluster_measures_only_the_leaders_routes_and_limits_its_reports()
     world = running(Plan(nodes=12, vms=1), 1)
     assert problems(world) == []
     assert since(world, 0, FactKind.HEARTBEATS_MISSED) == []
-    inject(world, CutBuses("HyperV-9", "out", link="A"), 15)
+    inject(world, CutLinks("HyperV-9", ("bus:A",), "out"), 15)
     assert problems(world) == ["HyperV-9 has lost heartbeat network A"]
     assert [fact.node for fact in since(world, 0, FactKind.HEARTBEATS_MISSED)] == [leader(world).node]
-    inject(world, CutBuses(leader(world).name), 5)
+    inject(world, CutLinks(leader(world).name, ("bus",)), 5)
     reports = Counter(fact.node for fact in since(world, 0, FactKind.HEARTBEATS_MISSED))
     assert sorted(reports.values()) == [2] * 11 + [MAX_MISS_FACTS]
 
 
 def test_vm_whose_only_target_loses_its_network_is_degraded() -> None:
     world = two_hosts(vm=Vm(network="Production"))
-    inject(world, CutNetwork("HyperV-2", link="Production"), 5)
+    inject(world, CutLinks("HyperV-2", ("network:Production",)), 5)
     assert problems(world) == ["D1 has nowhere to fail over (network 'Production' has no link on HyperV-2)"]
     assert "nowhere to fail over" in current_state.describe(snapshot(world), "D1")
     inject(world, HealLinks(), 5)
@@ -149,7 +146,7 @@ def test_why_gives_the_age_of_a_slow_command() -> None:
 def test_failed_migration_replies_with_the_reason_in_the_log() -> None:
     world = running(Plan(nodes=3, vms=3), 1, 2, 3)
     source, target = (host for host in world.machines.values() if host is not leader(world))
-    inject(world, CutPeers(source.name, side=(target.name,)), 0)
+    inject(world, CutLinks.of(source.name, LinkKind.PEERS, target.name), 0)
     leader(world).deliver(requested(op.Move(f"D{source.node}", target.name)))
     wait(world, 20)
     assert [fact.reason for fact in since(world, 0, FactKind.MIGRATION_ENDED)] == [f"{target.name} did not respond"]
@@ -159,7 +156,7 @@ def test_failed_migration_replies_with_the_reason_in_the_log() -> None:
 def test_follower_that_answers_no_calls_degrades_the_lab() -> None:
     world = running(Plan(nodes=3, vms=1), 1)
     follower = next(machine.name for machine in world.machines.values() if machine is not leader(world))
-    inject(world, CutPeers(follower), 1)
+    inject(world, CutLinks(follower, ("peers",)), 1)
     perform(world, op.SetDescription("a change that the follower misses"))
     wait(world, 15)
     assert problems(world) == [f"{follower} sends heartbeats, but does not answer the leader's calls"]
@@ -170,5 +167,5 @@ def test_follower_that_answers_no_calls_degrades_the_lab() -> None:
 def test_followers_that_lose_each_other_degrade_the_lab() -> None:
     world = running(Plan(nodes=3, vms=1), 1)
     one, other = (machine.name for machine in world.machines.values() if machine is not leader(world))
-    inject(world, CutRoutes(one, side=(other,)), 15)
+    inject(world, CutLinks.of(one, LinkKind.ROUTE, other), 15)
     assert problems(world) == [f"{name} reaches only some nodes on networks A and B" for name in (one, other)]

@@ -14,7 +14,7 @@ from model import operations as op
 from model.cluster.definition import Role, initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId, ServiceState
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray, HealLinks, KillArray, PartitionNodes, StartArray
+from model.scenario.faults import CutLinks, HealLinks, KillProcess, PartitionNodes, StartProcess
 from model.status.view import RunPhase
 from model.values import replace
 from node.core.interface import events as ev
@@ -163,7 +163,7 @@ def test_isolated_node_starts_no_vm() -> None:
     world = running(Plan(nodes=3, vms=2, profile="ws2016"), 3, 3)
     alone, injector = world.machines[NodeId(3)], FaultInjector(world)
     assert send_request(world, op.Offline("D1")).ok
-    injector.inject(CutArray("HyperV-3", "out"))
+    injector.inject(CutLinks("HyperV-3", ("array",), "out"))
     leader(world).deliver(ev.Requested(TICKET, Request(op.Online("D1"))))
     wait(world, 0.5)
     assert [fact.get("group") for fact in since(world, 0, FactKind.DISK_ARBITRATING)][-1] == "D1"
@@ -434,7 +434,7 @@ def test_storage_outage_pauses_vms_since_2016(profile: str) -> None:
     world = running(Plan(nodes=2, vms=2, profile=profile), 1, 2)
     began = world.now
     injector = FaultInjector(world)
-    injector.inject(KillArray())
+    injector.inject(KillProcess("san"))
     wait(world, 300)
     frozen = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_PAUSED_CRITICAL)}
     stopped = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_STOPPED)}
@@ -443,7 +443,7 @@ def test_storage_outage_pauses_vms_since_2016(profile: str) -> None:
         assert set(owners(world)) == {"D1", "D2"}, "a paused VM should still be Online"
         phases = {run.phase for machine in world.machines.values() for run in machine.core.view(machine.clock()).runs}
         assert phases == {RunPhase.PAUSED}
-    injector.inject(StartArray())
+    injector.inject(StartProcess("san"))
     wait(world, 130)
     assert world.checker.problems() == []
     resumed = {str(fact.get("group")) for fact in since(world, began, FactKind.VM_RESUMED)}

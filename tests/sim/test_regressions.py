@@ -15,18 +15,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreI
 from model.cluster.votes import Configuration, Electorate, Voter, next_vote_change
 from model.history.facts import Fact, FactKind
 from model.scenario.actions import Submit
-from model.scenario.faults import (
-    CutArray,
-    Fault,
-    HealLinks,
-    KillArray,
-    KillProcess,
-    PartitionNodes,
-    StartAll,
-    StartArray,
-    StartForced,
-    StartProcess,
-)
+from model.scenario.faults import CutLinks, Fault, HealLinks, KillProcess, PartitionNodes, StartProcess
 from model.storage.scsi import Status
 from node.core.database.database import Database
 from node.core.interface import events as ev
@@ -306,10 +295,10 @@ def test_witness_that_returns_with_its_vote_starts_with_a_clean_record() -> None
     world = running(Plan(nodes=2, vms=0, properties=STATIC))
     planner, witness = leader(world).core.planner, leader(world).core.witness
     assert witness is not None
-    inject(world, KillArray())
+    inject(world, KillProcess("san"))
     wait(world, 40)
     health = [planner._counts_on_witness.healthy]
-    inject(world, StartArray())
+    inject(world, StartProcess("san"))
     for _ in range(60):
         if not witness.usable(leader(world).clock()):
             wait(world, 1)
@@ -359,7 +348,7 @@ def test_path_lost_during_a_key_change_keeps_no_old_key() -> None:
         if volumes._mine() == old:
             world.run_until(world._heap[0].at)
     assert volumes._mine() != old
-    inject(world, CutArray(machine.name, link="B"))
+    inject(world, CutLinks(machine.name, ("array:B",)))
     FaultInjector(world).inject(Submit(op.Offline("D1")))
     wait(world, 60)
     assert old not in {key for _, key in world.array.core.image_of(lun).registrations}
@@ -397,7 +386,7 @@ def test_schedule_does_not_wipe_the_only_store_that_knows_of_forced_quorum() -> 
     forced = followers(world)[0]
     inject(world, KillProcess(forced.name))
     inject(world, PartitionNodes(side=(forced.name,)))
-    inject(world, StartForced(forced.name))
+    inject(world, StartProcess(forced.name, "force-quorum"))
     wait(world, 2)
     inject(world, KillProcess(forced.name))
     assert not FaultInjector(world).wipe_is_survivable(forced.node)
@@ -445,12 +434,12 @@ def test_checker_sees_a_forced_leader_lose_the_witness() -> None:
     world = running(Plan(nodes=2, vms=0))
     forced = leader(world)
     kill_all(world)
-    inject(world, StartForced(forced.name))
-    inject(world, StartAll())
+    inject(world, StartProcess(forced.name, "force-quorum"))
+    inject(world, StartProcess("all"))
     wait(world, 60)
     checker = MajorityChecker(world)
     before = checker._observe()
-    inject(world, CutArray(forced.name))
+    inject(world, CutLinks(forced.name, ("array",)))
     assert checker._observe() != before
 
 
@@ -461,7 +450,7 @@ def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
     checker = JoinChecker(world)
     inject(world, KillProcess(followers(world)[0].name))
     assert checker._leader() is not None
-    inject(world, CutArray(leader(world).name))
+    inject(world, CutLinks(leader(world).name, ("array",)))
     assert checker._leader() is None
 
 

@@ -8,7 +8,7 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.links.table import Direction
-from model.scenario.faults import CutArray, CutBuses, DegradeLinks, HealLinks, KillBus, StartBus
+from model.scenario.faults import CutLinks, DegradeLinks, HealLinks, KillProcess, StartProcess
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -61,7 +61,7 @@ def test_traffic_leaves_a_cut_cable_before_its_route_is_down(nodes: int, directi
     head = leader(world)
     machine = head if role == "leader" else next(other for other in world.machines.values() if other is not head)
     assert networks_of(world, machine.node) == {"B"}
-    faults.inject(CutBuses(machine.name, direction, link="B"))
+    faults.inject(CutLinks(machine.name, ("bus:B",), direction))
     wait(world, LEFT_S)
     assert networks_of(world, machine.node) == {"A"}
     faults.inject(HealLinks())
@@ -75,9 +75,9 @@ def test_flapping_network_removes_no_node_and_restarts_no_vm(nodes: int, bus: st
     world, faults = lab(nodes)
     began = world.now
     for down_s in (1, 3, 12, 2, 25):
-        faults.inject(KillBus(bus))
+        faults.inject(KillProcess(f"bus-{bus}"))
         wait(world, down_s)
-        faults.inject(StartBus(bus))
+        faults.inject(StartProcess(f"bus-{bus}"))
         wait(world, 2)
     assert since(world, began, FactKind.NODE_UNREACHABLE) == []
     assert (owners(world), boots(world, "D1")) == ({"D1": 1}, 1)
@@ -85,10 +85,10 @@ def test_flapping_network_removes_no_node_and_restarts_no_vm(nodes: int, bus: st
 
 def test_followers_of_a_large_cluster_use_a_network_that_has_only_just_returned() -> None:
     world, faults = lab(10)
-    faults.inject(KillBus("A"))
+    faults.inject(KillProcess("bus-A"))
     wait(world, 20)
-    faults.inject(StartBus("A"))
-    faults.inject(KillBus("B"))
+    faults.inject(StartProcess("bus-A"))
+    faults.inject(KillProcess("bus-B"))
     wait(world, LEFT_S)
     assert {network for node in world.machines for network in networks_of(world, node)} == {"A"}
 
@@ -121,7 +121,7 @@ def test_migration_on_a_very_slow_network_completes_with_a_short_pause() -> None
 
 def test_redirected_io_follows_a_new_metric() -> None:
     world, faults = lab(volumes=1)
-    faults.inject(CutArray("HyperV-1"))
+    faults.inject(CutLinks("HyperV-1", ("array",)))
     wait(world, 60)
     perform(world, op.SetNetwork("Cluster Network A", metric=100))
     wait(world, 3)
@@ -130,7 +130,7 @@ def test_redirected_io_follows_a_new_metric() -> None:
 
 def test_migration_takes_the_next_network_if_the_first_is_down() -> None:
     world, faults = lab()
-    faults.inject(CutBuses("HyperV-2", link="A"))
+    faults.inject(CutLinks("HyperV-2", ("bus:A",)))
     wait(world, LEFT_S)
     assert send_request(world, op.Move("D1", "HyperV-2")).ok
     assert (owners(world), boots(world, "D1")) == ({"D1": 2}, 1)
@@ -138,13 +138,13 @@ def test_migration_takes_the_next_network_if_the_first_is_down() -> None:
 
 def test_redirected_io_moves_to_another_network_without_a_restart() -> None:
     world, faults = lab(volumes=1)
-    faults.inject(CutArray("HyperV-1"))
+    faults.inject(CutLinks("HyperV-1", ("array",)))
     wait(world, 60)
     assert redirected_on(world) == ["B"]
-    faults.inject(KillBus("B"))
+    faults.inject(KillProcess("bus-B"))
     wait(world, LEFT_S)
     assert redirected_on(world) == ["A"]
-    faults.inject(StartBus("B"))
+    faults.inject(StartProcess("bus-B"))
     wait(world, 10)
     assert redirected_on(world) == ["A"], "a network that flaps must not pause the volume each time"
     assert world.clients.unserved_us("D1") < 2 * US_PER_S

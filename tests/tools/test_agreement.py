@@ -13,7 +13,7 @@ from analysis.assess.what_if import Question
 from model import operations as op
 from model.lab.lab_file import parse
 from model.scenario.actions import Submit
-from model.scenario.faults import CutArray, HideLun
+from model.scenario.faults import CutLinks, HideLun
 from orchestrator.operate.faults import injection
 from tests.support.timing import TIME_SCALE
 from tools.bench.agreement.compare import Observed, disagreement, followers
@@ -78,7 +78,7 @@ async def test_assessment_of_a_different_lab_is_found_wrong(tmp_path: Path) -> N
 async def test_what_if_knows_cut_links_and_masked_luns(tmp_path: Path) -> None:
     """B cannot reach the array, so D1 has nowhere to go. D2 is already down, because its LUN is masked."""
     async with real_lab(parse(THREE_NODES), tmp_path, TIME_SCALE) as real:
-        for fault in (CutArray("B"), HideLun(lun=3)):
+        for fault in (CutLinks("B", ("array",)), HideLun(lun=3)):
             await real.cluster.injector.inject(fault)
         found = await real.compare(LOSS_OF_A)
     assert (found.after, found.problems) == (Observed(True, {}), {})

@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterator
 
 from model.operations import OPERATIONS, Operation
-from model.operations.definition import Field
-from model.scenario.actions import name_of
-from model.scenario.fault_domains import DomainFault
+from model.operations.definition import Field, Ref
+from model.scenario.actions import describe_action, name_of
 from model.scenario.faults import FAULTS, Fault
+from model.scenario.old_spellings import OLD_STEPS
 from model.values import replace
 
 INTRODUCTION = """\
@@ -25,6 +25,14 @@ Every fault is a step of a [scenario file](scenarios.md#faults). `do` names the 
 of the step. A role is `"leader"`, `"a follower"`, `"owner of D1"` or `"holder of the witness"`.
 """
 _HEAD = ("| Key | Value | Default | Description |", "|---|---|---|---|")
+_PROCESSES = "; `san`, `witness`, `switch`, or a broker such as `bus-A`"
+_DOMAINS = "; or a [site or rack](scenarios.md#sites-and-racks)"
+_TARGETS = {
+    Ref.NODE: "",
+    Ref.PROCESS: _PROCESSES,
+    Ref.NODE_OR_DOMAIN: _DOMAINS,
+    Ref.PROCESS_OR_DOMAIN: f"; `all` nodes{_PROCESSES}{_DOMAINS}",
+}
 _TYPES = {float: "number", str: "text", int: "integer", bool: "boolean", tuple: "list", dict: "table"}
 
 
@@ -38,7 +46,10 @@ def render_faults() -> str:
     lines = [FAULTS_INTRODUCTION]
     for name in sorted(FAULTS):
         lines += _section(FAULTS[name])
-    return "\n".join(lines)
+    lines += ["## Earlier spellings", "", "These steps are still read.", "", "| `do` | stands for |", "|---|---|"]
+    for name, fault in OLD_STEPS.items():
+        lines.append(f"| `{name}` | `{describe_action(fault)}` |")
+    return "\n".join([*lines, ""])
 
 
 def _section(kind: type[Operation | Fault]) -> Iterator[str]:
@@ -46,8 +57,6 @@ def _section(kind: type[Operation | Fault]) -> Iterator[str]:
     fields = [field for field in kind.fields() if not field.measured]
     if issubclass(kind, Fault):
         fields = [_in_step(kind, field) for field in fields]
-        if kind.STEP_NOTE:
-            summary += f" {kind.STEP_NOTE}"
         if kind.SIMULATED_ONLY:
             summary += f" Simulator only: {kind.SIMULATED_ONLY}."
     yield from (f"## `{name_of(kind)}`", "", summary, "")
@@ -57,12 +66,10 @@ def _section(kind: type[Operation | Fault]) -> Iterator[str]:
 
 def _in_step(kind: type[Fault], field: Field) -> Field:
     """Describe a fault's target as a step takes it. Unlike a command, a step knows roles."""
-    if field.name != "target" or kind.TARGET is None:
+    if field.name != "target" or field.ref not in _TARGETS:
         return field
-    text = kind.TARGET.value
-    if issubclass(kind, DomainFault):
-        text += " See also [sites and racks](scenarios.md#sites-and-racks)."
-    return replace(field, description=text)
+    text = f"A node, by name{' or role' * kind.TAKES_ROLES}{_TARGETS[field.ref]}."
+    return replace(field, description=text if field.required else f"{text} Default: all nodes.")
 
 
 def _row(field: Field) -> str:

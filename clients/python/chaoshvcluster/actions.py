@@ -179,242 +179,6 @@ def abort_shutdown(name: str, configuration: Configuration = None) -> dict[str, 
     return asdict(lab(configuration).abort_shutdown(name=name))
 
 
-def kill(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Kill a process, site or rack (SIGKILL) to simulate a power failure.
-
-    Args:
-        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
-            (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.kill`.
-
-    Example::
-
-        func: kill
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).kill(name=name))
-
-
-def start(
-    name: str,
-    *,
-    mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Restart a dead process, site or rack.
-
-    Args:
-        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
-            (case-insensitive).
-        mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its
-            database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline if it
-            forms the cluster.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.start`.
-
-    Example::
-
-        func: start
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).start(name=name, mode=mode))
-
-
-def freeze(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Freeze a process (SIGSTOP) to simulate a stalled machine.
-
-    Args:
-        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.freeze`.
-
-    Example::
-
-        func: freeze
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).freeze(name=name))
-
-
-def thaw(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Resume a frozen process (SIGCONT).
-
-    Args:
-        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.thaw`.
-
-    Example::
-
-        func: thaw
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).thaw(name=name))
-
-
-def wipe(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Erase the stored state of a dead node.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.wipe`.
-
-    Example::
-
-        func: wipe
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).wipe(name=name))
-
-
-def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = None) -> dict[str, Any]:
-    """Inject a fault into a VM.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-        fault: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.break_vm`.
-
-    Example::
-
-        func: break_vm
-        arguments: {"vm": "D1", "fault": "crash"}
-    """
-    return asdict(lab(configuration).break_vm(vm=vm, fault=fault))
-
-
-def pause_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
-    """Pause VMs, as a hypervisor does during a backup or a slow migration.
-
-    Args:
-        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.pause_guests`.
-
-    Example::
-
-        func: pause_guests
-        arguments: {"vms": ["D1"]}
-    """
-    return asdict(lab(configuration).pause_guests(vms=vms))
-
-
-def resume_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
-    """Resume those of the VMs that are paused.
-
-    Args:
-        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.resume_guests`.
-
-    Example::
-
-        func: resume_guests
-        arguments: {"vms": ["D1"]}
-    """
-    return asdict(lab(configuration).resume_guests(vms=vms))
-
-
-def split_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
-    """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
-
-    Args:
-        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.split_guests`.
-
-    Example::
-
-        func: split_guests
-        arguments: {"vms": ["db1"]}
-    """
-    return asdict(lab(configuration).split_guests(vms=vms))
-
-
-def power_cut(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
-    """Cut the power of VMs at the same moment, and start them again.
-
-    Args:
-        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.power_cut`.
-
-    Example::
-
-        func: power_cut
-        arguments: {"vms": ["D1"]}
-    """
-    return asdict(lab(configuration).power_cut(vms=vms))
-
-
-def kill_app(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
-    """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
-
-    Args:
-        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.kill_app`.
-
-    Example::
-
-        func: kill_app
-        arguments: {"vms": ["db1"]}
-    """
-    return asdict(lab(configuration).kill_app(vms=vms))
-
-
 def cut(
     name: str,
     *,
@@ -523,6 +287,242 @@ def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration =
         arguments: {"name": "HyperV-3"}
     """
     return asdict(lab(configuration).heal(name=name, links=links))
+
+
+def power_cut(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Cut the power of VMs at the same moment, and start them again.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.power_cut`.
+
+    Example::
+
+        func: power_cut
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).power_cut(vms=vms))
+
+
+def split_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.split_guests`.
+
+    Example::
+
+        func: split_guests
+        arguments: {"vms": ["db1"]}
+    """
+    return asdict(lab(configuration).split_guests(vms=vms))
+
+
+def pause_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Pause VMs, as a hypervisor does during a backup or a slow migration.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.pause_guests`.
+
+    Example::
+
+        func: pause_guests
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).pause_guests(vms=vms))
+
+
+def resume_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Resume those of the VMs that are paused.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.resume_guests`.
+
+    Example::
+
+        func: resume_guests
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).resume_guests(vms=vms))
+
+
+def kill_app(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.kill_app`.
+
+    Example::
+
+        func: kill_app
+        arguments: {"vms": ["db1"]}
+    """
+    return asdict(lab(configuration).kill_app(vms=vms))
+
+
+def kill(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Kill a process, site or rack (SIGKILL) to simulate a power failure.
+
+    Args:
+        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+            (case-insensitive), or `all` for all nodes.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.kill`.
+
+    Example::
+
+        func: kill
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).kill(name=name))
+
+
+def start(
+    name: str,
+    *,
+    mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Restart a dead process, site or rack.
+
+    Args:
+        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+            (case-insensitive), or `all` for all nodes.
+        mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its
+            database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline if it
+            forms the cluster.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.start`.
+
+    Example::
+
+        func: start
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).start(name=name, mode=mode))
+
+
+def freeze(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Freeze a process (SIGSTOP) to simulate a stalled machine.
+
+    Args:
+        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.freeze`.
+
+    Example::
+
+        func: freeze
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).freeze(name=name))
+
+
+def thaw(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Resume a frozen process (SIGCONT).
+
+    Args:
+        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.thaw`.
+
+    Example::
+
+        func: thaw
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).thaw(name=name))
+
+
+def wipe(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Erase the stored state of a dead node.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.wipe`.
+
+    Example::
+
+        func: wipe
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).wipe(name=name))
+
+
+def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = None) -> dict[str, Any]:
+    """Inject a fault into a VM.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        fault: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.break_vm`.
+
+    Example::
+
+        func: break_vm
+        arguments: {"vm": "D1", "fault": "crash"}
+    """
+    return asdict(lab(configuration).break_vm(vm=vm, fault=fault))
 
 
 def take_checkpoint(vm: str, *, name: str = "", configuration: Configuration = None) -> dict[str, Any]:

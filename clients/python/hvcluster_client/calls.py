@@ -677,295 +677,6 @@ class Calls(ABC):
         """
         return self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/scenario")
 
-    def kill(self, name: str) -> ActionResult:
-        """Kill a process, site or rack (SIGKILL) to simulate a power failure.
-
-        Killing a site kills its nodes. It also kills the witness if the witness is at that site, and the array if
-        the array is at no other site.
-
-        Args:
-            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
-                (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such process, site or rack.
-            RefusedError: It is already dead.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.kill("HyperV-3").command
-            'hvc start HyperV-3'
-            >>> cluster.power("HyperV-3").state
-            'off'
-            >>> cluster.start("HyperV-3").message
-            'HyperV-3 started'
-        """
-        return self._send(ActionResult, "POST", "/kill", body={"name": name})
-
-    def start(
-        self,
-        name: str,
-        *,
-        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    ) -> ActionResult:
-        """Restart a dead process, site or rack.
-
-        The result comes when the process accepts requests. For a node in quarantine, it says how to let the node
-        join. A restarted array keeps its data, and keeps its reservations if the last registration set APTPL
-        (persist through power loss).
-
-        With forced quorum, the node's database becomes authoritative: changes that other nodes committed in its
-        absence are lost, and all other nodes must join the cluster that this node forms. If they do not join
-        automatically, start them with prevented quorum.
-
-        Args:
-            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
-                (case-insensitive).
-            mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from
-                its database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline
-                if it forms the cluster.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such process, site or rack.
-            RefusedError: It is not dead.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A `mode` was given for something other than a node.
-            LabError: Another program has taken its port.
-
-        Example:
-            >>> cluster.kill("HyperV-3").command
-            'hvc start HyperV-3'
-            >>> cluster.power("HyperV-3").state
-            'off'
-            >>> cluster.start("HyperV-3").message
-            'HyperV-3 started'
-        """
-        return self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
-
-    def freeze(self, name: str) -> ActionResult:
-        """Freeze a process (SIGSTOP) to simulate a stalled machine.
-
-        Args:
-            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such process.
-            RefusedError: The process is dead or already frozen.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.freeze("HyperV-3").message
-            'HyperV-3 frozen'
-            >>> cluster.thaw("HyperV-3").message
-            'HyperV-3 thawed'
-        """
-        return self._send(ActionResult, "POST", "/freeze", body={"name": name})
-
-    def thaw(self, name: str) -> ActionResult:
-        """Resume a frozen process (SIGCONT).
-
-        Args:
-            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such process.
-            RefusedError: The process is not frozen.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.freeze("HyperV-3").message
-            'HyperV-3 frozen'
-            >>> cluster.thaw("HyperV-3").message
-            'HyperV-3 thawed'
-        """
-        return self._send(ActionResult, "POST", "/thaw", body={"name": name})
-
-    def wipe(self, name: str) -> ActionResult:
-        """Erase the stored state of a dead node.
-
-        When you start the node again, it joins as a new member.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The node is not dead, or belongs to a guest cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.stop("HyperV-3")
-            >>> cluster.wipe("HyperV-3").message
-            'erased the stored state of HyperV-3'
-        """
-        return self._send(ActionResult, "POST", "/wipe", body={"name": name})
-
-    def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """Inject a fault into a VM.
-
-        The VM's policy determines how the cluster responds. A restart fixes most faults. Corruption and viruses are
-        stored on the VM's disk, so they follow it to any node until you run `hvc checkpoint restore`.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-            fault: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM.
-            RefusedError: The VM is not running, the fault is unknown, or the lab does not allow faults.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> before = cluster.vm("D1").fencing_token
-            >>> cluster.break_vm("D1", fault="crash").message
-            'D1 on HyperV-1: crash'
-            >>> status = cluster.wait_until(lambda _: cluster.vm("D1").fencing_token > before, "a restart")
-        """
-        return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
-
-    def pause_guests(self, vms: Sequence[str]) -> ActionResult:
-        """Pause VMs, as a hypervisor does during a backup or a slow migration.
-
-        Frames for a paused guest are dropped. With time synchronization, its clock jumps when it resumes.
-
-        Args:
-            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the leader is unknown.
-            RefusedError: A VM is not running, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.pause_guests(vms=['D1'])
-        """
-        return self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
-
-    def resume_guests(self, vms: Sequence[str]) -> ActionResult:
-        """Resume those of the VMs that are paused.
-
-        Args:
-            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the leader is unknown.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.resume_guests(vms=['D1'])
-        """
-        return self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
-
-    def split_guests(self, vms: Sequence[str]) -> ActionResult:
-        """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
-
-        Clients and the array reach both sides. With `all`, every guest is alone. The split follows the VMs to other
-        hosts, and ends when all links, or the links `guests`, are healed.
-
-        Args:
-            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the leader is unknown.
-            RefusedError: A VM has no image, there is no other guest, or the lab does not allow faults.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.split_guests(vms=['db1'])
-        """
-        return self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
-
-    def power_cut(self, vms: Sequence[str]) -> ActionResult:
-        """Cut the power of VMs at the same moment, and start them again.
-
-        What a guest has not written to its disk is lost. The hosts do not count this as a failure of the VMs.
-
-        Args:
-            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the leader is unknown.
-            RefusedError: A VM is not running, the cluster has no quorum, or the lab does not allow faults.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.power_cut(vms=['D1'])
-        """
-        return self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
-
-    def kill_app(self, vms: Sequence[str]) -> ActionResult:
-        """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
-
-        The guest keeps its page cache. This needs an image from `hvc vhd build`, without --system.
-
-        Args:
-            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the leader is unknown.
-            RefusedError: A VM is not running, or has no such image.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.kill_app(vms=['db1'])
-        """
-        return self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
-
     def cut(
         self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"
     ) -> ActionResult:
@@ -1103,6 +814,295 @@ class Calls(ABC):
             'HyperV-3 healed: all links'
         """
         return self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
+
+    def power_cut(self, vms: Sequence[str]) -> ActionResult:
+        """Cut the power of VMs at the same moment, and start them again.
+
+        What a guest has not written to its disk is lost. The hosts do not count this as a failure of the VMs.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, the cluster has no quorum, or the lab does not allow faults.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.power_cut(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
+
+    def split_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
+
+        Clients and the array reach both sides. With `all`, every guest is alone. The split follows the VMs to other
+        hosts, and ends when all links, or the links `guests`, are healed.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM has no image, there is no other guest, or the lab does not allow faults.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.split_guests(vms=['db1'])
+        """
+        return self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
+
+    def pause_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Pause VMs, as a hypervisor does during a backup or a slow migration.
+
+        Frames for a paused guest are dropped. With time synchronization, its clock jumps when it resumes.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.pause_guests(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
+
+    def resume_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Resume those of the VMs that are paused.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.resume_guests(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
+
+    def kill_app(self, vms: Sequence[str]) -> ActionResult:
+        """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
+
+        The guest keeps its page cache. This needs an image from `hvc vhd build`, without --system.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, or has no such image.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.kill_app(vms=['db1'])
+        """
+        return self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
+
+    def kill(self, name: str) -> ActionResult:
+        """Kill a process, site or rack (SIGKILL) to simulate a power failure.
+
+        Killing a site kills its nodes. It also kills the witness if the witness is at that site, and the array if
+        the array is at no other site.
+
+        Args:
+            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+                (case-insensitive), or `all` for all nodes.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such process, site or rack.
+            RefusedError: It is already dead.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.kill("HyperV-3").command
+            'hvc start HyperV-3'
+            >>> cluster.power("HyperV-3").state
+            'off'
+            >>> cluster.start("HyperV-3").message
+            'HyperV-3 started'
+        """
+        return self._send(ActionResult, "POST", "/kill", body={"name": name})
+
+    def start(
+        self,
+        name: str,
+        *,
+        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    ) -> ActionResult:
+        """Restart a dead process, site or rack.
+
+        The result comes when the process accepts requests. For a node in quarantine, it says how to let the node
+        join. A restarted array keeps its data, and keeps its reservations if the last registration set APTPL
+        (persist through power loss).
+
+        With forced quorum, the node's database becomes authoritative: changes that other nodes committed in its
+        absence are lost, and all other nodes must join the cluster that this node forms. If they do not join
+        automatically, start them with prevented quorum.
+
+        Args:
+            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+                (case-insensitive), or `all` for all nodes.
+            mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from
+                its database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline
+                if it forms the cluster.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such process, site or rack.
+            RefusedError: It is not dead.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A `mode` was given for something other than a node.
+            LabError: Another program has taken its port.
+
+        Example:
+            >>> cluster.kill("HyperV-3").command
+            'hvc start HyperV-3'
+            >>> cluster.power("HyperV-3").state
+            'off'
+            >>> cluster.start("HyperV-3").message
+            'HyperV-3 started'
+        """
+        return self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
+
+    def freeze(self, name: str) -> ActionResult:
+        """Freeze a process (SIGSTOP) to simulate a stalled machine.
+
+        Args:
+            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such process.
+            RefusedError: The process is dead or already frozen.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.freeze("HyperV-3").message
+            'HyperV-3 frozen'
+            >>> cluster.thaw("HyperV-3").message
+            'HyperV-3 thawed'
+        """
+        return self._send(ActionResult, "POST", "/freeze", body={"name": name})
+
+    def thaw(self, name: str) -> ActionResult:
+        """Resume a frozen process (SIGCONT).
+
+        Args:
+            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such process.
+            RefusedError: The process is not frozen.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.freeze("HyperV-3").message
+            'HyperV-3 frozen'
+            >>> cluster.thaw("HyperV-3").message
+            'HyperV-3 thawed'
+        """
+        return self._send(ActionResult, "POST", "/thaw", body={"name": name})
+
+    def wipe(self, name: str) -> ActionResult:
+        """Erase the stored state of a dead node.
+
+        When you start the node again, it joins as a new member.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The node is not dead, or belongs to a guest cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.stop("HyperV-3")
+            >>> cluster.wipe("HyperV-3").message
+            'erased the stored state of HyperV-3'
+        """
+        return self._send(ActionResult, "POST", "/wipe", body={"name": name})
+
+    def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
+        """Inject a fault into a VM.
+
+        The VM's policy determines how the cluster responds. A restart fixes most faults. Corruption and viruses are
+        stored on the VM's disk, so they follow it to any node until you run `hvc checkpoint restore`.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            fault: crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The VM is not running, the fault is unknown, or the lab does not allow faults.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> before = cluster.vm("D1").fencing_token
+            >>> cluster.break_vm("D1", fault="crash").message
+            'D1 on HyperV-1: crash'
+            >>> status = cluster.wait_until(lambda _: cluster.vm("D1").fencing_token > before, "a restart")
+        """
+        return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
 
     def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
         """Take a checkpoint of a VM's disks and settings. The VM keeps running, and its memory is not included.
@@ -3766,55 +3766,6 @@ class AsyncCalls(ABC):
         """See `Lab.run_scenario`."""
         return await self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/scenario")
 
-    async def kill(self, name: str) -> ActionResult:
-        """See `Lab.kill`."""
-        return await self._send(ActionResult, "POST", "/kill", body={"name": name})
-
-    async def start(
-        self,
-        name: str,
-        *,
-        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    ) -> ActionResult:
-        """See `Lab.start`."""
-        return await self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
-
-    async def freeze(self, name: str) -> ActionResult:
-        """See `Lab.freeze`."""
-        return await self._send(ActionResult, "POST", "/freeze", body={"name": name})
-
-    async def thaw(self, name: str) -> ActionResult:
-        """See `Lab.thaw`."""
-        return await self._send(ActionResult, "POST", "/thaw", body={"name": name})
-
-    async def wipe(self, name: str) -> ActionResult:
-        """See `Lab.wipe`."""
-        return await self._send(ActionResult, "POST", "/wipe", body={"name": name})
-
-    async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """See `Lab.break_vm`."""
-        return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
-
-    async def pause_guests(self, vms: Sequence[str]) -> ActionResult:
-        """See `Lab.pause_guests`."""
-        return await self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
-
-    async def resume_guests(self, vms: Sequence[str]) -> ActionResult:
-        """See `Lab.resume_guests`."""
-        return await self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
-
-    async def split_guests(self, vms: Sequence[str]) -> ActionResult:
-        """See `Lab.split_guests`."""
-        return await self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
-
-    async def power_cut(self, vms: Sequence[str]) -> ActionResult:
-        """See `Lab.power_cut`."""
-        return await self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
-
-    async def kill_app(self, vms: Sequence[str]) -> ActionResult:
-        """See `Lab.kill_app`."""
-        return await self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
-
     async def cut(
         self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"
     ) -> ActionResult:
@@ -3861,6 +3812,55 @@ class AsyncCalls(ABC):
     async def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
         """See `Lab.heal`."""
         return await self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
+
+    async def power_cut(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.power_cut`."""
+        return await self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
+
+    async def split_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.split_guests`."""
+        return await self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
+
+    async def pause_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.pause_guests`."""
+        return await self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
+
+    async def resume_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.resume_guests`."""
+        return await self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
+
+    async def kill_app(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.kill_app`."""
+        return await self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
+
+    async def kill(self, name: str) -> ActionResult:
+        """See `Lab.kill`."""
+        return await self._send(ActionResult, "POST", "/kill", body={"name": name})
+
+    async def start(
+        self,
+        name: str,
+        *,
+        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    ) -> ActionResult:
+        """See `Lab.start`."""
+        return await self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
+
+    async def freeze(self, name: str) -> ActionResult:
+        """See `Lab.freeze`."""
+        return await self._send(ActionResult, "POST", "/freeze", body={"name": name})
+
+    async def thaw(self, name: str) -> ActionResult:
+        """See `Lab.thaw`."""
+        return await self._send(ActionResult, "POST", "/thaw", body={"name": name})
+
+    async def wipe(self, name: str) -> ActionResult:
+        """See `Lab.wipe`."""
+        return await self._send(ActionResult, "POST", "/wipe", body={"name": name})
+
+    async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
+        """See `Lab.break_vm`."""
+        return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
 
     async def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
         """See `Lab.take_checkpoint`."""

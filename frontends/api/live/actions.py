@@ -22,7 +22,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.cluster import nodes
 from orchestrator.operate.done import OperationResult, Wait
-from orchestrator.operate.faults import injection
+from orchestrator.operate.faults import commands, injection
 from orchestrator.operate.operations import perform
 from orchestrator.operate.procedures import rolling_update, whole_cluster
 from orchestrator.operate.storage import volumes
@@ -62,7 +62,7 @@ def _of_definition(kind: type[Operation | Fault]) -> Action:
         wait_s = values.pop("wait_s", None)
         action = kind.from_values({offered[key].name: value for key, value in values.items()})
         if isinstance(action, Fault):
-            return await injection.inject(action, observer.driver, observer)
+            return await commands.inject(action, observer.driver, observer)
         return await perform(observer, action, wait_s)
 
     return Action(kind.NAME, kind.SPEC.tag, kind.description(), _model(kind.NAME, fields), run)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar, get_args
+from typing import Any, Final, TypeVar, get_args
 
 import click
 
@@ -17,17 +17,16 @@ from frontends.cli.terminal.operations import add_commands, command
 from frontends.cli.terminal.options import LabSelector, current_driver, operate, print_result
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
-from model.links.names import is_link
+from model.links.names import link_kind
 from model.operations import Ref
-from model.scenario.fault_domains import is_domain
 from model.scenario.faults import (
     BreakVm,
     CutLinks,
-    DegradeLinks,
     Fault,
     FreezeProcess,
     HealLinks,
     KillProcess,
+    NamedLinksFault,
     StartOption,
     StartProcess,
     TargetedFault,
@@ -35,11 +34,11 @@ from model.scenario.faults import (
     WipeNode,
     interactive_faults,
 )
-from model.scenario.link_changes import require_links
+from model.scenario.targets import TargetKind, is_domain, target_kind
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
-from orchestrator.operate.faults import injection
+from orchestrator.operate.faults import commands, injection
 
 _EXPLAINED: Final = {
     Ref.PROCESS: "NAME",
@@ -50,17 +49,16 @@ _EXPLAINED: Final = {
 }
 """The arguments whose forms the help lists."""
 _WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess, WipeNode, BreakVm)
-_FaultOfLinks: TypeAlias = CutLinks | DegradeLinks | HealLinks
 _FaultT = TypeVar("_FaultT", bound=TargetedFault)
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
     """Inject a fault into the selected lab and print the result. Raises Failure."""
-    print_result(selector, asyncio.run(injection.inject(fault, selector.driver())))
+    print_result(selector, asyncio.run(commands.inject(fault, selector.driver())))
 
 
 def _inject_observed(selector: LabSelector, fault: Fault) -> None:
-    operate(selector, lambda observer: injection.inject(fault, observer.driver, observer))
+    operate(selector, lambda observer: commands.inject(fault, observer.driver, observer))
 
 
 async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
@@ -70,7 +68,7 @@ async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> N
             driver.known_layout.find("VM", fault.target, [group.name for group in driver.definition.groups])
         elif isinstance(fault, WipeNode):
             await member(driver, fault.target, ProcessRole.NODE)
-        elif ":" not in fault.target:  # as in site:Paris
+        elif target_kind(fault.target) not in (TargetKind.DOMAIN, TargetKind.ALL_NODES):
             await member(driver, fault.target)
 
 
@@ -95,12 +93,12 @@ def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s
     _take_each(selector, chosen, partial(inject, selector))
 
 
-def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_FaultOfLinks]:
+def _for_each_node(cluster: ClusterDefinition, fault: NamedLinksFault) -> list[NamedLinksFault]:
     """Return a fault for each node of `NODE... LINK...`, where the parser has taken further nodes for links."""
     nodes = {node.name.lower() for node in cluster.nodes} | {str(node.id) for node in cluster.nodes}
     targets = [fault.target]
     links = list(fault.links)
-    while links and links[0].lower() in nodes and not is_link(links[0]):
+    while links and links[0].lower() in nodes and link_kind(links[0]) is None:
         targets.append(links.pop(0))
     if len(targets) == 1 or is_domain(fault.target):
         return [fault]
@@ -108,12 +106,12 @@ def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_Fa
         between = f"hvc {fault.NAME} {targets[0]} route:{targets[1]}"
         raise Failure(Exit.USAGE, "no link was named", f"add one, such as bus or array; between two nodes: `{between}`")
     for target in targets:  # before the first is touched
-        require_links(cluster, CutLinks(target, tuple(links)))
+        CutLinks(target, tuple(links)).require_links(cluster)
     return [replace(fault, target=target, links=tuple(links)) for target in targets]
 
 
-def _change_links(selector: LabSelector, fault: _FaultOfLinks, _wait_s: None = None) -> None:
-    if fault.links and not is_link(fault.links[0]):
+def _change_links(selector: LabSelector, fault: NamedLinksFault, _wait_s: None = None) -> None:
+    if fault.links and link_kind(fault.links[0]) is None:
         _inject_each(selector, _for_each_node(selector.driver().definition, fault))
     else:
         inject(selector, fault)
@@ -123,7 +121,7 @@ def _command(
     kind: type[Fault], *options: Any, run: Callable[..., None] | None = None, without: str = ""
 ) -> click.Command:
     several = "target" if kind in _WITH_SEVERAL_TARGETS else ""
-    is_of_links = kind in get_args(_FaultOfLinks)
+    is_of_links = issubclass(kind, NamedLinksFault)
     if run is None and is_of_links:
         run = _change_links
     elif run is None:

@@ -15,40 +15,28 @@ from frontends.console.state.simulations import SimulationJob, Simulations
 from frontends.console.state.viewable import Viewable
 from model import operations as op
 from model.errors import Failure
-from model.scenario.actions import ActionKind, Submit
-from model.scenario.faults import (
-    CutArray,
-    CutBuses,
-    CutNetwork,
-    CutPeers,
-    CutRoutes,
-    CutWitness,
-    HideLun,
-    KillArray,
-    KillBus,
-    KillProcess,
-    KillWitness,
-    target_of,
-)
+from model.scenario.actions import Submit
+from model.scenario.faults import target_of
+from model.scenario.targets import BUS
 
 STYLE: Final = Path(__file__).with_name("simulated.css")
 REFRESH_S: Final = 0.25
 """How often a page checks its simulations for news."""
 NO_LAB: Final = "No lab is running. Start one with `hvc up`."
 OUTDATED: Final = "The lab has changed since this result was simulated. Run it again to start from the current state."
-_STATES: Final[dict[ActionKind, str]] = {
-    KillProcess: "{} is down",
-    op.Pause: "{} is paused",
-    KillBus: "Cluster Network {} is down",
-    KillWitness: "the witness is down",
-    KillArray: "the array is down",
-    CutArray: "{} has lost a storage path",
-    CutBuses: "{} has lost a cluster network",
-    CutRoutes: "{} is cut off from other nodes",
-    CutPeers: "{} cannot call other nodes",
-    CutWitness: "{} cannot reach the witness",
-    HideLun: "a LUN is masked",
-    CutNetwork: "{} has lost a VM network",
+_STATES: Final = {
+    "kill": "{} is down",
+    "pause": "{} is paused",
+    "kill-bus": "Cluster Network {} is down",
+    "kill-witness": "the witness is down",
+    "kill-san": "the array is down",
+    "cut-array": "{} has lost a storage path",
+    "cut-bus": "{} has lost a cluster network",
+    "cut-route": "{} is cut off from other nodes",
+    "cut-peers": "{} cannot call other nodes",
+    "cut-witness": "{} cannot reach the witness",
+    "mask-lun": "a LUN is masked",
+    "cut-network": "{} has lost a VM network",
 }
 MAX_STATES: Final = 6
 
@@ -61,7 +49,10 @@ def capital(text: str) -> str:
 def describe_start(start: StartState) -> str:
     """Return a sentence that names the leader, and what was already wrong when a simulation started."""
     subjects = (
-        (fault.kind, fault.names(op.Ref.NODE) if isinstance(fault, Submit) else [target_of(fault)])
+        (
+            fault.category,
+            fault.names(op.Ref.NODE) if isinstance(fault, Submit) else [target_of(fault).removeprefix(BUS)],
+        )
         for fault in start.faults
     )
     states = [*dict.fromkeys(_STATES[kind].format(*names) for kind, names in subjects if kind in _STATES)]

@@ -19,13 +19,13 @@ from model.cluster.vocabulary import BLOCK_BYTES, ResourceState
 from model.errors import Failure
 from model.formats.counts import count
 from model.formats.wording import name_list
-from model.scenario.fault_domains import RACK, SITE, domains
+from model.scenario.fault_domains import domains
 from model.scenario.faults import KillProcess
+from model.scenario.targets import RACK, SITE
 from model.storage.space import Space
 from model.values import replace
 from orchestrator.observe.documents.json_views import UNUSED
 from orchestrator.operate.done import OperationResult, nothing_changed
-from orchestrator.operate.faults import fault_domains
 
 NO_QUORUM: Final = "The cluster has no quorum."
 
@@ -361,7 +361,7 @@ def _process_states(scene: Scene) -> dict[str, str]:
 
 def _domain(lab: LiveLab, kind: str, place: str) -> dict[str, list[Command]]:
     name, known = (SITE if kind == "site" else RACK) + place, _process_states(lab.scene)
-    states = {known.get(process, "dead") for process in fault_domains.processes_of(lab.definition, KillProcess(name))}
+    states = {known.get(part.target, "dead") for part in KillProcess(name).parts(lab.definition)}
     dead = _first((states <= {"dead"}, f"Nothing is running in this {kind}."))
     others = [other for other in domains(lab.definition) if kind == "site" and other.startswith(SITE) and other != name]
     return {

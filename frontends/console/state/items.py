@@ -15,7 +15,8 @@ from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, l
 from model.cluster.networks import NETWORK_PREFIX
 from model.formats.counts import count
 from model.history.brief import process_title
-from model.scenario.fault_domains import RACK, SITE, rack_name
+from model.scenario.fault_domains import rack_name
+from model.scenario.targets import RACK, SITE
 from model.status.health import UNREACHABLE
 from orchestrator.driver.compose import Compose, processes_of, service_of
 from orchestrator.driver.in_container import InContainer

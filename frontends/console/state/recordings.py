@@ -7,7 +7,7 @@ import bisect
 import contextlib
 import math
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from analysis.explain.analyse import Excerpt
@@ -18,27 +18,12 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
 from model.history.recorded import RecordedFact, as_recorded, in_time_order, process_changed
-from model.scenario.fault_domains import expand
+from model.scenario.actions import Action
 from model.scenario.faults import (
-    CrashArray,
-    CutArrayPower,
-    Fault,
-    FreezeProcess,
-    KillAll,
-    KillArray,
-    KillBus,
-    KillProcess,
+    ProcessFault,
     RepairAll,
-    StartAll,
-    StartArray,
-    StartBus,
-    StartForced,
-    StartIgnoring,
-    StartPrevented,
-    StartProcess,
-    ThawProcess,
-    target_of,
 )
+from model.scenario.targets import ARRAY, BUS
 from model.values import replace
 from sim.faults.schedule import ScheduledAction
 
@@ -94,18 +79,6 @@ def publish(recording: Recording, title: str) -> str:
     return f"/timeline?recording={key}"
 
 
-_PROCESS_STATES: Final = {
-    KillProcess: "dead",
-    StartProcess: "running",
-    StartForced: "running",
-    StartPrevented: "running",
-    StartIgnoring: "running",
-    FreezeProcess: "frozen",
-    ThawProcess: "running",
-}
-"""CRASH is absent because it takes effect later, or not at all if the node is started first."""
-
-
 def recorded(
     definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledAction] = ()
 ) -> list[RecordedFact]:
@@ -113,28 +86,21 @@ def recorded(
     ids = {node.name: node.id for node in definition.nodes}
     found = [as_recorded(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
     for scheduled in performed:
-        parts = expand(definition, scheduled.action) if isinstance(scheduled.action, Fault) else ()
-        for process, state in (change for part in parts for change in _process_changes(part, definition)):
+        for process, state in _process_changes(scheduled.action, definition):
             change = process_changed(scheduled.at_us, process, state, ids.get(process, NO_NODE))
             found.append(replace(change, sequence=len(found) + 1))
     return sorted(found, key=in_time_order)
 
 
-def _process_changes(fault: Fault, definition: ClusterDefinition) -> Iterator[tuple[str, str]]:
-    """Yield the name and new state of each process that a fault affects."""
-    nodes = [node.name for node in definition.nodes]
-    if fault.kind in _PROCESS_STATES:
-        yield from ((name, _PROCESS_STATES[fault.kind]) for name in nodes if target_of(fault) == name)
-    elif isinstance(fault, KillAll):
-        yield from ((name, "dead") for name in nodes)
-    elif isinstance(fault, StartAll):
-        yield from ((name, "running") for name in nodes)
-    elif isinstance(fault, KillBus | StartBus):
-        yield f"bus-{fault.target}", "dead" if isinstance(fault, KillBus) else "running"
-    elif fault.kind in (KillArray, CrashArray, CutArrayPower, StartArray):
-        yield "san", "running" if isinstance(fault, StartArray) else "dead"
-    elif isinstance(fault, RepairAll):
-        yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in definition.buses)))
+def _process_changes(action: Action, definition: ClusterDefinition) -> list[tuple[str, str]]:
+    """Return the name and new state of each process that a fault affects."""
+    if isinstance(action, RepairAll):
+        names = (*(node.name for node in definition.nodes), ARRAY, *(BUS + bus for bus in definition.buses))
+        return [(name, "running") for name in names]
+    # A node's kill at an effect happens later, or not at all if the node is started first.
+    if not isinstance(action, ProcessFault) or action.category in ("kill-at-effect", "kill-orchestrator"):
+        return []
+    return [(part.target, part.STATE_AFTER) for part in action.parts(definition)]
 
 
 class SimulatorRun(Recording):

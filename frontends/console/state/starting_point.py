@@ -11,21 +11,19 @@ from frontends.api.live.scene import Scene
 from frontends.console.state.items import ACTIVE, STOPPED, node_state
 from frontends.console.state.recordings import Recording
 from frontends.console.state.viewable import Viewable
-from frontends.running_lab import SERVICE_FAULTS, lab_to_assess, read_running_lab
+from frontends.running_lab import SERVICES, lab_to_assess, read_running_lab
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
+from model.links.names import link_kind
+from model.links.table import LinkKind
 from model.operations.cluster import no_cluster
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutArray, CutBuses, CutNetwork, KillProcess
+from model.scenario.faults import CutLinks, KillProcess
 from model.values import replace
 
-_CUTS: Final[dict[str, type[CutBuses | CutArray | CutNetwork]]] = {
-    "bus": CutBuses,
-    "array": CutArray,
-    "network": CutNetwork,
-}
+_CUTS: Final = (LinkKind.BUS, LinkKind.ARRAY, LinkKind.NETWORK)
 
 
 async def starting_point(cluster: Viewable, at: int = 0) -> tuple[Lab, StartState]:
@@ -78,11 +76,8 @@ def _faults(scene: Scene, up: list[str]) -> Iterator[Action]:
             yield Submit(op.Pause(name))
         if name not in up and view["state"] != "Evicted":
             yield KillProcess(name)
-    for name, fault in SERVICE_FAULTS.items():
-        if scene["processes"].get(name) in STOPPED:
-            yield fault
+    yield from (KillProcess(name) for name in SERVICES if scene["processes"].get(name) in STOPPED)
     for name in up:
         for cut in scene["nodes"][name]["cut"]:
-            kind, _, link = cut.partition(":")
-            if kind in _CUTS:
-                yield _CUTS[kind](name, link=link)
+            if link_kind(cut) in _CUTS:
+                yield CutLinks(name, (cut,))

@@ -8,24 +8,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from model import operations as op
 from model.errors import Exit, Failure
 from model.links.table import AttackChange, AttackChangeKind, AttackRecord
+from model.scenario.actions import Action, Submit, action_of
+from model.scenario.faults import Fault, ProcessFault, StartProcess
 from model.scenario.link_changes import without_links
 from model.values import replace
 from orchestrator.driver import attack_owner, link_sync
 from orchestrator.driver.driver import Driver
-from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.done import OperationResult, Progress, no_progress
 from orchestrator.operate.nested.drivers import nested_drivers
 from orchestrator.operate.requests import send
 from runtime.process.link_store import wall_clock_us
 
-from .lun_masks import mask_lun
+from . import injection
 
 UNDER_ATTACK: Final = "under-attack"
 POLL_S: Final = 0.5
@@ -101,7 +103,7 @@ class AttackClaim:
         for cluster in (self._driver, *nested_drivers(self._driver)):
             changes = [change for change in self._record.changes if change.guests == guests_name(cluster)]
             async with Observer(cluster) as observer:
-                for change in sorted(changes, key=lambda change: list(AttackChangeKind).index(change.kind)):
+                for change in sorted(changes, key=_turn):
                     progress(f"undoing: {change}")
                     if not await _undo(observer, change):
                         progress(f"{change.target} was set again since, and keeps that value")
@@ -187,37 +189,48 @@ async def undo_abandoned(driver: Driver, healed: OperationResult) -> OperationRe
     return OperationResult("\n".join([healed.text, *lines] if healed.changed else lines))
 
 
+def repair_of(change: AttackChange) -> Action | None:
+    """Return the step that undoes a change, or None for a change of links or of a property."""
+    return action_of(json.loads(change.repair)) if change.repair else None
+
+
+def _turn(change: AttackChange) -> tuple[int, bool]:
+    """Order the repairs. A start may wait for a frozen process, and quorum for a hidden witness."""
+    repair = repair_of(change)
+    waits = isinstance(repair, StartProcess) or (isinstance(repair, Fault) and repair.NEEDS_QUORUM)
+    return list(AttackChangeKind).index(change.kind), waits
+
+
 async def _undo(observer: Observer, change: AttackChange) -> bool:
     """Undo a change. Return False if an operator's later change has replaced it."""
     driver = observer.driver
-    states = {member.name: member.state for member in await driver.members()}
-    match change.kind:
-        case AttackChangeKind.FREEZE:
-            if states.get(change.target) is ProcessState.FROZEN:
-                await driver.thaw(change.target)
-                await link_sync.catch_up(driver)
-        case AttackChangeKind.KILL:
-            if states.get(change.target) is ProcessState.DEAD:
-                await driver.start(change.target)
-                await link_sync.catch_up(driver)
-        case AttackChangeKind.LINKS:
+    match repair_of(change):
+        case Submit() as repair:
+            await _send_to_leader(observer, repair.operation)
+        case Fault() as repair:
+            await _inject(observer, repair)
+        case None if change.kind is AttackChangeKind.LINKS:
             if driver.link_store.file is None:
                 await observer.until(lambda now: bool(now.replies), "a node to reply", WAIT_S)
             await link_sync.change(driver, lambda rules, _now: without_links(rules, change.links))
-        case AttackChangeKind.HIDE_LUN:
-            await mask_lun(observer, int(change.target), masked=False)
-        case AttackChangeKind.PAUSE_VM:
-            group = (await observer.until(lambda now: now.is_settled, "a leader", WAIT_S)).group(change.target)
-            if group is not None and group.paused:
-                await _send_to_leader(observer, op.PowerVm(change.target, "start"))
-        case AttackChangeKind.DRAIN:
-            await _send_to_leader(observer, op.Resume(change.target))
-        case AttackChangeKind.PROPERTY:
+        case None:
             properties = (await observer.until(lambda now: now.is_settled, "a leader", WAIT_S)).properties
             if getattr(properties, change.target) not in (change.value, change.original):
                 return False
             await _send_to_leader(observer, op.SetCluster({change.target: change.original}))
     return True
+
+
+async def _inject(observer: Observer, repair: Fault) -> None:
+    if isinstance(repair, ProcessFault) and not await injection.changes_state(observer.driver, repair):
+        return
+    if repair.NEEDS_QUORUM:
+        await observer.until(lambda now: now.is_settled, "a leader", WAIT_S)
+    try:
+        await injection.inject(repair, observer.driver, observer, advise=False)
+    except Failure as error:
+        if error.status is not Exit.NOT_FOUND:  # a removed VM must not block every later run
+            raise
 
 
 async def _send_to_leader(observer: Observer, operation: op.Operation) -> None:

@@ -1,47 +1,30 @@
-"""Find, kill and start a site or rack of a running lab. `model.scenario.fault_domains` decides what that means."""
+"""Find, kill and start a site, a rack or all nodes of a running lab. `Fault.parts` decides what that means."""
 
 from __future__ import annotations
 
 import asyncio
 import shlex
 from collections.abc import Sequence
-from typing import Final
 
-from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, find
-from model.scenario.fault_domains import SITE, domains, expand
-from model.scenario.faults import (
-    Fault,
-    KillArray,
-    KillProcess,
-    KillWitness,
-    StartArray,
-    StartProcess,
-    StartWitness,
-    target_of,
-)
+from model.scenario.fault_domains import domains
+from model.scenario.faults import KillProcess, ProcessFault, StartProcess
+from model.scenario.targets import ALL_NODES, SITE, is_domain
 from orchestrator.driver.driver import Driver
-from orchestrator.driver.state import ProcessState
 from orchestrator.operate.done import OperationResult
 
-_SERVICES: Final = {
-    KillArray: "san",
-    StartArray: "san",
-    KillWitness: "witness",
-    StartWitness: "witness",
-}
 
-
-def processes_of(cluster: ClusterDefinition, fault: Fault) -> list[str]:
-    """Return the names of the processes that a kill or start of a site or rack acts on."""
-    return [target_of(part) or _SERVICES[part.kind] for part in expand(cluster, fault)]
+def has_several_processes(driver: Driver, name: str) -> bool:
+    """Return True for a site or rack, and for "all" unless a node has that name."""
+    nodes = [node.name.lower() for node in driver.definition.nodes]
+    return is_domain(name) or (name == ALL_NODES and name not in nodes)
 
 
 async def kill(driver: Driver, name: str) -> OperationResult:
-    """Kill all processes of a site or rack simultaneously."""
-    fault = KillProcess(domain_named(driver, name))
+    """Kill all processes of a site or rack, or all nodes, simultaneously."""
+    fault = KillProcess(domain_named(driver, name) if is_domain(name) else name)
     undo = f"hvc start {shlex.quote(fault.target)}"
-    names = await _processes(driver, fault, dead=False)
+    names = await _processes(driver, fault)
     if not names:
         raise Failure(Exit.REFUSED, f"nothing is running in {fault.target}", f"if it is dead, start it with `{undo}`")
     await asyncio.gather(*(driver.kill(name) for name in names))
@@ -49,9 +32,9 @@ async def kill(driver: Driver, name: str) -> OperationResult:
 
 
 async def start(driver: Driver, name: str) -> OperationResult:
-    """Start the dead processes of a site or rack."""
-    fault = StartProcess(domain_named(driver, name))
-    names = await _processes(driver, fault, dead=True)
+    """Start the dead processes of a site or rack, or all dead nodes."""
+    fault = StartProcess(domain_named(driver, name) if is_domain(name) else name)
+    names = await _processes(driver, fault)
     if not names:
         raise Failure(Exit.REFUSED, f"no process in {fault.target} is dead", "see `hvc status`")
     await asyncio.gather(*(driver.start(name) for name in names))
@@ -76,6 +59,6 @@ def other_site(driver: Driver, target: str, other: Sequence[str]) -> tuple[str, 
     return tuple(find("other site", site_name, sites) for site_name in other)
 
 
-async def _processes(driver: Driver, fault: Fault, *, dead: bool) -> list[str]:
-    wanted = {member.name for member in await driver.members() if (member.state is ProcessState.DEAD) is dead}
-    return [name for name in processes_of(driver.definition, fault) if name in wanted]
+async def _processes(driver: Driver, fault: ProcessFault) -> list[str]:
+    wanted = {member.name for member in await driver.members() if member.state.value in fault.STATES_BEFORE}
+    return [part.target for part in fault.parts(driver.definition) if part.target in wanted]

@@ -15,25 +15,24 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 from model import operations as op
 from model.cluster.vocabulary import GroupState, NodeId, NodeStatus, ServiceState
 from model.errors import Exit, Failure
-from model.scenario.fault_domains import is_domain
 from model.scenario.faults import (
     BreakVm,
-    CrashMonitor,
     CutLinks,
     Fault,
-    FaultInVm,
     FreezeProcess,
     GuestFault,
-    HangMonitor,
     HealLinks,
     HideLun,
     KillProcess,
+    LinkFault,
+    MonitorFault,
+    PresentLun,
+    ProcessFault,
     StartOption,
     StartProcess,
     ThawProcess,
     WipeNode,
 )
-from model.scenario.link_changes import LinkFault
 from model.status.view import RunPhase
 from orchestrator.driver.driver import Driver, LabMember, StartMode, member
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -72,7 +71,7 @@ async def inject(
 
     Without an `observer`, one is opened only if the fault needs it, so that `hvc kill` acts at once.
 
-    `owner` is the node that runs the VM of a `FaultInVm`. With `advise`, a start first polls the lab, so that it can
+    `owner` is the node that runs the VM of a `BreakVm`, if that is known. With `advise`, a start first polls the lab, so that it can
     tell the operator about a quarantine. `time_scale` multiplies the times of an impairment.
     """
     fault.check()
@@ -82,13 +81,7 @@ async def inject(
         async with _observing(driver, observer) as opened:
             return await vm_faults.inject(opened, fault)
     if isinstance(fault, LinkFault):
-        result = await link_faults.inject(driver, fault, time_scale)
-        heals_all = fault in (HealLinks(), HealLinks(link_faults.ALL_NODES))
-        if heals_all and driver.link_store.read().attack is not None:
-            from .attack_claim import undo_abandoned  # imports gRPC, which would slow down `hvc --help`
-
-            return await undo_abandoned(driver, result)
-        return result
+        return await link_faults.inject(driver, fault, time_scale)
     match fault:
         case KillProcess():
             return await kill(driver, fault.target)
@@ -103,21 +96,26 @@ async def inject(
             return await thaw(driver, fault.target)
         case WipeNode():
             return await wipe(driver, fault.target)
+        case BreakVm() if owner:
+            reason = await break_on(driver, owner, fault.target, fault.fault)
+            return nothing_changed(reason) if reason else OperationResult(f"{fault.target} on {owner}: {fault.fault}")
         case BreakVm():
             async with _observing(driver, observer) as opened:
                 return await break_vm(opened, fault.target, fault.fault)
-        case FaultInVm():
-            reason = await break_on(driver, owner, fault.target, fault.fault)
-            return nothing_changed(reason) if reason else OperationResult(f"{fault.target} on {owner}: {fault.fault}")
-        case HideLun():
+        case HideLun() | PresentLun():
             async with _observing(driver, observer) as opened:
-                await mask_lun(opened, fault.lun, masked=True)
-            return OperationResult(f"LUN {fault.lun} is hidden from every node")
-        case CrashMonitor() | HangMonitor():
+                return await mask_lun(opened, fault.lun, masked=isinstance(fault, HideLun))
+        case MonitorFault():
             reason = await break_on(driver, fault.target, "", fault.NAME)
             return nothing_changed(reason) if reason else OperationResult(f"{fault.target}: {fault.NAME}")
         case _:
             raise AssertionError(f"running labs have no handler for {fault.NAME}")
+
+
+async def changes_state(driver: Driver, fault: ProcessFault) -> bool:
+    """Return True if the process of a fault exists, and is in a state in which the fault has an effect."""
+    states = [found.state.value for found in await driver.members() if found.name == fault.target]
+    return any(state in fault.STATES_BEFORE for state in states)
 
 
 def _observing(driver: Driver, observer: Observer | None) -> AbstractAsyncContextManager[Observer]:
@@ -129,7 +127,7 @@ def _observing(driver: Driver, observer: Observer | None) -> AbstractAsyncContex
 async def kill(driver: Driver, name: str) -> OperationResult:
     """Kill a process, site or rack with SIGKILL to simulate a power failure."""
 
-    if is_domain(name):
+    if fault_domains.has_several_processes(driver, name):
         return await fault_domains.kill(driver, name)
     found = await member(driver, name)
     if found.state is ProcessState.DEAD and not found.is_inferred:
@@ -143,7 +141,7 @@ async def kill(driver: Driver, name: str) -> OperationResult:
 
 async def start(driver: Driver, name: str, mode: StartMode = StartMode.NORMAL) -> OperationResult:
     """Start a dead process, site or rack, and wait until it accepts requests."""
-    if is_domain(name):
+    if fault_domains.has_several_processes(driver, name):
         if mode is not StartMode.NORMAL:
             raise Failure(Exit.USAGE, f"{name} is not a node", f"use {mode.value[0]} with one of its nodes")
         started = await fault_domains.start(driver, name)
@@ -163,7 +161,7 @@ async def start(driver: Driver, name: str, mode: StartMode = StartMode.NORMAL) -
 
 async def start_and_report(observer: Observer, name: str, mode: StartMode = StartMode.NORMAL) -> OperationResult:
     """Do what `start` does. For a node in quarantine, also say how to let it join."""
-    if is_domain(name):
+    if fault_domains.has_several_processes(observer.driver, name):
         return await start(observer.driver, name, mode)
     found = await member(observer.driver, name)
     best = (await observer.poll()).best if found.role is ProcessRole.NODE else None

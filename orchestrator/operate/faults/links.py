@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
@@ -13,9 +12,9 @@ from model.links.carried import carried_faults
 from model.links.names import describe_effect
 from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import describe_action
-from model.scenario.fault_domains import is_domain
-from model.scenario.faults import CutLinks, DegradeLinks, HealLinks
-from model.scenario.link_changes import LinkFault, require_links, rules_after, selected_links
+from model.scenario.faults import CutLinks, DegradeLinks, HealLinks, LinkFault, NamedLinksFault
+from model.scenario.link_changes import rules_after
+from model.scenario.targets import ALL_NODES, is_domain
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
@@ -23,17 +22,15 @@ from orchestrator.operate.done import OperationResult, nothing_changed
 
 from .fault_domains import domain_named, other_site
 
-ALL_NODES: Final = "all"
-
 
 async def inject(driver: Driver, fault: LinkFault, time_scale: float = 1.0) -> OperationResult:
     """Change the lab's table of link faults. `time_scale` multiplies the fault's times. Raises Failure."""
     from orchestrator.driver import link_sync  # imports gRPC, which would slow down `hvc --help`
 
     cluster = driver.definition
-    if isinstance(fault, CutLinks | DegradeLinks | HealLinks):
+    if isinstance(fault, NamedLinksFault):
         fault = await _resolved(driver, fault)
-    selected = selected_links(cluster, fault)
+    selected = fault.selected(cluster)
     reconnected = isinstance(fault, HealLinks) and await driver.reconnect(selected)
     changed = False
 
@@ -65,7 +62,7 @@ def bypass_warnings(driver: Driver, fault: CutLinks | DegradeLinks) -> tuple[str
     """
     from orchestrator.operate.nested.drivers import nested_drivers  # imports gRPC, which would slow down `hvc --help`
 
-    selected = selected_links(driver.definition, fault)
+    selected = fault.selected(driver.definition)
     for node in {rule.node for rule in selected}:
         selected += carried_faults(driver.definition.cluster_networks, node, selected, dead_buses=())
     if not any(rule.kind is LinkKind.NETWORK for rule in selected):
@@ -99,10 +96,10 @@ async def catch_up(driver: Driver) -> None:
         await link_sync.catch_up(driver)
 
 
-async def _resolved(driver: Driver, fault: CutLinks | DegradeLinks | HealLinks) -> CutLinks | DegradeLinks | HealLinks:
+async def _resolved(driver: Driver, fault: NamedLinksFault) -> NamedLinksFault:
     """Return the fault with its target spelled as in the lab. Raises Failure if it does not fit the lab."""
     if is_domain(fault.target):
-        if not isinstance(fault, HealLinks) and fault.direction != "both":
+        if isinstance(fault, CutLinks | DegradeLinks) and fault.direction != "both":
             text = f"a fault of {fault.target} always affects both directions"
             raise Failure(Exit.USAGE, text, "omit the direction")
         target = domain_named(driver, fault.target)
@@ -116,7 +113,7 @@ async def _resolved(driver: Driver, fault: CutLinks | DegradeLinks | HealLinks) 
         remedy = f"to isolate it: `hvc cut {fault.target} bus`"
         raise Failure(Exit.USAGE, f"no link of {fault.target} was named", remedy)
     if not isinstance(fault, HealLinks):
-        require_links(driver.definition, fault)
+        fault.require_links(driver.definition)
     return fault
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from model.cluster.definition import initiator_name
 from model.errors import Exit, Failure
+from orchestrator.operate.done import OperationResult, nothing_changed
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
@@ -14,10 +15,15 @@ if TYPE_CHECKING:
 MASK_TIMEOUT_S: Final = 5.0
 
 
-async def mask_lun(observer: Observer, lun: int, *, masked: bool) -> None:
+async def mask_lun(observer: Observer, lun: int, *, masked: bool) -> OperationResult:
     """Hide a LUN from every node, or present it again. Raises Failure REFUSED if the array does not confirm it."""
     initiators = [initiator_name(node.name) for node in observer.driver.definition.nodes]
+    before = [row for row in (await observer.poll_all()).luns or () if row.lun == lun]
     await _change_mask(observer, lun, initiators, masked=masked)
+    text = f"LUN {lun} is {'hidden from' if masked else 'presented to'} every node"
+    wanted = set() if masked else set(initiators)
+    was_so = any(set(initiators).intersection(row.initiators) == wanted for row in before)
+    return nothing_changed(text) if was_so else OperationResult(text)
 
 
 async def present(observer: Observer, lun: int, initiators: Sequence[str]) -> None:

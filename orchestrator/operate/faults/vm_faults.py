@@ -45,7 +45,7 @@ async def inject(observer: Observer, fault: GuestFault) -> OperationResult:
     fault = await with_vm_names(observer, fault)
     snapshot = await observer.poll()
     groups = [group for group in snapshot.groups if group.name in fault.vms]
-    if not snapshot.quorum and not isinstance(fault, SplitGuests):
+    if not snapshot.quorum and fault.NEEDS_QUORUM:
         raise Failure(Exit.REFUSED, "the cluster has no quorum", "see `hvc status`")
     match fault:
         case PauseGuests():

@@ -14,6 +14,7 @@ from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.operations.cluster import require_cluster
+from model.scenario.faults import HealLinks
 from model.status.redundancy import offline_note
 from model.status.unregistered import registration_note
 from orchestrator.driver.driver import Driver, LabMember
@@ -23,7 +24,7 @@ from orchestrator.observe.obstacles import to_health, to_start
 from orchestrator.observe.snapshot import Snapshot, unverified_note
 from orchestrator.observe.tables.inventory import witness_name
 from orchestrator.operate.done import OperationResult
-from orchestrator.operate.faults import injection
+from orchestrator.operate.faults import commands, injection
 from orchestrator.operate.nested.drivers import nested_drivers
 from orchestrator.operate.nested.lab_health import find_in_lab, observing_guests, until_lab_healthy
 from orchestrator.operate.operations import perform
@@ -192,7 +193,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
     for member in await driver.members():
         if member.state is not ProcessState.RUNNING:
             await (driver.thaw if member.state is ProcessState.FROZEN else driver.start)(member.name)
-    await injection.heal(driver)
+    await commands.inject(HealLinks(), driver)
     await _undo_operations(observer, await observer.until(lambda now: now.has_leader, "quorum", timeout_s))
     since_s = time.monotonic()
     while True:

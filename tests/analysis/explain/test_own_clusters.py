@@ -12,35 +12,10 @@ from analysis.explain.analyse import analyse
 from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
 from model import operations as op
 from model.history.recorded import RecordedFact
-from model.scenario.actions import Action, ActionKind, Submit
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import (
-    CorruptApp,
-    CorruptOs,
-    CrashApp,
-    CrashArray,
-    CrashMonitor,
-    CrashNode,
-    CrashResource,
-    CrashVm,
-    CutArray,
-    CutArrayPower,
-    CutBuses,
-    CutLinks,
-    CutNetwork,
-    CutPeers,
-    CutRoutes,
-    CutWitness,
-    FillDisk,
-    FreezeProcess,
-    HangMonitor,
-    HangVm,
-    InfectVm,
-    KillAll,
-    KillArray,
-    KillBus,
-    KillProcess,
-    KillWitness,
-    PartitionNodes,
+    VM_FAULTS,
+    BreakVm,
     target_of,
 )
 from orchestrator.observe.events import logs
@@ -55,23 +30,22 @@ _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})
 _NETWORK: Final = frozenset({"cut-off", "route-lost"})
 _REQUESTED: Final = frozenset({"moved-on-request"})
-CAUSES: Final[dict[ActionKind, frozenset[str]]] = {
-    **dict.fromkeys((KillProcess, CrashNode, KillAll), frozenset({"node-died", "quarantined"})),
-    FreezeProcess: frozenset({"stood-still"}),
-    CutLinks: _NETWORK | _STORAGE | {"witness-lost"},  # a site can lose the array and the witness too
-    **dict.fromkeys((op.Stop, op.Shutdown, op.RemoveNode), frozenset({"stopped-on-purpose"})),
-    **dict.fromkeys((PartitionNodes, CutRoutes, CutPeers, CutBuses, KillBus), _NETWORK),
-    **dict.fromkeys((KillArray, CrashArray, CutArrayPower, CutArray), _STORAGE),
-    **dict.fromkeys((KillWitness, CutWitness), frozenset({"witness-lost"})),
-    op.Pause: _REQUESTED,
-    op.Move: _REQUESTED | {"migration-failed"},
-    op.MoveStorage: frozenset({"storage-move-failed"}),
-    op.FillVolume: frozenset({"volume-full"}),
-    **dict.fromkeys((CrashVm, HangVm, CrashApp, CutNetwork), _VM),
-    **dict.fromkeys((CorruptOs, CorruptApp, InfectVm, FillDisk), _VM),
-    **dict.fromkeys((op.FailResource, CrashResource), _VM),
-    CrashMonitor: frozenset({"monitor-ended"}),
-    HangMonitor: frozenset({"deadlock"}),
+CAUSES: Final[dict[str, frozenset[str]]] = {
+    **dict.fromkeys(("kill", "kill-at-effect", "kill-all", "kill-site"), frozenset({"node-died", "quarantined"})),
+    "freeze": frozenset({"stood-still"}),
+    "cut-site": _NETWORK | _STORAGE | {"witness-lost"},  # a site can lose the array and the witness too
+    **dict.fromkeys(("stop", "shutdown", "remove-node"), frozenset({"stopped-on-purpose"})),
+    **dict.fromkeys(("partition", "cut-route", "cut-peers", "cut-bus", "kill-bus"), _NETWORK),
+    **dict.fromkeys(("kill-san", "kill-san-at-effect", "kill-san-lose-cache", "cut-array"), _STORAGE),
+    **dict.fromkeys(("kill-witness", "cut-witness"), frozenset({"witness-lost"})),
+    **dict.fromkeys(("pause", "drain"), _REQUESTED),
+    "move": _REQUESTED | {"migration-failed"},
+    "move-storage": frozenset({"storage-move-failed"}),
+    "fill-volume": frozenset({"volume-full"}),
+    **dict.fromkeys((BreakVm("", fault).category for fault in VM_FAULTS), _VM),
+    **dict.fromkeys(("cut-network", "fail-resource", "crash-resource"), _VM),
+    "crash-monitor": frozenset({"monitor-ended"}),
+    "hang-monitor": frozenset({"deadlock"}),
 }
 """The cause names that match each fault. Other fault kinds are repairs or harmless on their own."""
 NO_TRACE: Final = frozenset(
@@ -118,20 +92,20 @@ def run_and_explain(name: str) -> tuple[tuple[Action, ...], tuple[Cause, ...]]:
     written = {node.name: [*logs.of_node(facts, definition, node.id)] for node in definition.nodes}
     cases = [read_lines(f"{node}_cluster.log", lines) for node, lines in written.items() if lines]
     causes = tuple(cause for found in analyse(cases) for cause in causes_in(found))
-    return tuple(done.action for done in outcome.performed if done.action.kind in CAUSES), causes
+    return tuple(done.action for done in outcome.performed if done.action.category in CAUSES), causes
 
 
 def fits(fault: Action, cause: Cause) -> bool:
     """Return True if the cause matches the fault and its target."""
     target = "".join(fault.names(op.Ref.NODE)[:1]) if isinstance(fault, Submit) else target_of(fault)
     named = target.startswith("HyperV-") and bool(cause.lost)
-    return cause.name in CAUSES[fault.kind] and (not named or target in cause.lost)
+    return cause.name in CAUSES[fault.category] and (not named or target in cause.lost)
 
 
 def has_a_cause(path: Path) -> bool:
     """Return True if a scenario injects a fault listed in CAUSES. Guest clusters are skipped: they mix two logs."""
     scenario = read(path)
-    done = {step.action.kind for step in scenario.steps if step.action is not None}
+    done = {step.action.category for step in scenario.steps if step.action is not None}
     return scenario.guests is None and bool(done & {*CAUSES})
 
 
@@ -146,7 +120,7 @@ def test_reported_cause_matches_the_injected_fault(name: str) -> None:
     else:
         assert not causes or any(fits(fault, causes[0]) for fault in faults)
     certain = [cause for cause in causes if cause.confidence is Confidence.CERTAIN and cause.name != STAYED_DOWN]
-    assert all(any(cause.name in CAUSES[fault.kind] for fault in faults) for cause in certain)
+    assert all(any(cause.name in CAUSES[fault.category] for fault in faults) for cause in certain)
 
 
 def test_group_that_stays_down_is_reported_after_the_failure() -> None:

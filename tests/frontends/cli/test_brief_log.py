@@ -9,7 +9,7 @@ from model.history.events import EventList
 from model.history.outages import Outages
 from model.lab import lab_file
 from model.scenario.actions import Submit
-from model.scenario.faults import CutArray, Fault, KillArray, KillBus, KillProcess, StartArray
+from model.scenario.faults import CutLinks, Fault, KillProcess, StartProcess
 from sim.scenario.cluster import simulated_lab
 from tests.repo.tree import ROOT
 
@@ -31,7 +31,7 @@ def lines_after(*faults: Fault | Submit) -> list[str]:
 
 @pytest.mark.parametrize(
     ("fault", "cause"),
-    [(KillProcess("HyperV-1"), "HyperV-1 is unreachable"), (CutArray("HyperV-1"), "to the array is down")],
+    [(KillProcess("HyperV-1"), "HyperV-1 is unreachable"), (CutLinks("HyperV-1", ("array",)), "to the array is down")],
 )
 def test_failover_has_its_cause_and_effect_in_a_few_lines(fault: Fault, cause: str) -> None:
     lines = lines_after(fault)
@@ -43,7 +43,7 @@ def test_failover_has_its_cause_and_effect_in_a_few_lines(fault: Fault, cause: s
 
 
 def test_dead_array_stops_the_vm_and_the_retries_for_the_witness_are_counted() -> None:
-    lines = lines_after(KillArray())
+    lines = lines_after(KillProcess("san"))
     assert len(lines) <= 12, lines
     assert any(line.startswith("D1 is no longer served: HyperV-1 cannot reach its disk") for line in lines)
     (retries,) = (line for line in lines if "did not get the witness" in line)
@@ -52,11 +52,11 @@ def test_dead_array_stops_the_vm_and_the_retries_for_the_witness_are_counted() -
 
 
 def test_vm_is_served_again_when_the_array_returns() -> None:
-    assert sum("is served again" in line for line in lines_after(KillArray(), StartArray())) == 1
+    assert sum("is served again" in line for line in lines_after(KillProcess("san"), StartProcess("san"))) == 1
 
 
 def test_dead_broker_is_a_network_that_is_down_and_no_outage() -> None:
-    lines = lines_after(KillBus("A"))
+    lines = lines_after(KillProcess("bus-A"))
     assert any(line.startswith("Cluster Network A is down") for line in lines)
     assert not any("D1" in line for line in lines)
 

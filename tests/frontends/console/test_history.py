@@ -17,15 +17,7 @@ from model.history.bars import DownPhase, Outage
 from model.history.facts import Fact, FactKind
 from model.lab.lab_document import lab_of
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import (
-    FreezeProcess,
-    HealLinks,
-    KillArray,
-    KillProcess,
-    PartitionNodes,
-    StartArray,
-    ThawProcess,
-)
+from model.scenario.faults import FreezeProcess, HealLinks, KillProcess, PartitionNodes, StartProcess, ThawProcess
 from model.values import replace
 from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import ScheduledAction
@@ -113,7 +105,7 @@ def test_short_freeze_is_downtime_without_a_move() -> None:
 
 
 def test_array_outage_is_one_incident_and_a_later_drain_is_another() -> None:
-    faults = (0, KillArray()), (40, StartArray()), (120, Submit(op.Pause(HOST, drain=True)))
+    faults = (0, KillProcess("san")), (40, StartProcess("san")), (120, Submit(op.Pause(HOST, drain=True)))
     fact_log = log_of(simulate("ws2022", 150, *faults))
     assert [incident.title for incident in history_of(fact_log).incidents] == ["SAN array failed", f"{HOST} paused"]
     stall, migration = outages(fact_log, "D1")

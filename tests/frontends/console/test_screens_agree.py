@@ -27,7 +27,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.lab import lab_file
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutBuses, HealLinks, KillArray, KillBus, KillProcess
+from model.scenario.faults import CutLinks, HealLinks, KillProcess
 from model.status.health import verdict
 from orchestrator.driver.driver import Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -53,7 +53,7 @@ CASES: dict[str, tuple[Action, int]] = {
     "isolated host": (KillProcess("A"), 30),
     "failed over": (KillProcess("A"), 270),
     "drained host": (Submit(op.Pause("A", drain=True)), 60),
-    "array lost": (KillArray(), 90),
+    "array lost": (KillProcess("san"), 90),
     "volume offline": (Submit(op.OfflineVolume("Volume1", force=True)), 20),
     "volume full": (Submit(op.FillVolume("Volume1")), 20),
 }
@@ -128,7 +128,7 @@ def test_overview_timeline_and_metrics_show_the_same_failover(case: str, failove
 
 @pytest.mark.parametrize(("after_s", "state"), [(30, "Isolated"), (290, "Down")])
 def test_host_that_is_cut_off_is_nowhere_called_joining(after_s: int, state: str) -> None:
-    lab, snapshot = monitored(CutBuses("A"), after_s)
+    lab, snapshot = monitored(CutLinks("A", ("bus",)), after_s)
     status = as_json(snapshot, Addresses())
     lab._show(snapshot, status)
     assert "is joining" not in format_status(snapshot, 200)
@@ -142,7 +142,7 @@ def test_host_that_is_cut_off_is_nowhere_called_joining(after_s: int, state: str
 
 @pytest.mark.parametrize(("after_s", "state"), [(30, "Isolated"), (290, "Down")])
 def test_dead_brokers_come_before_their_effects(after_s: int, state: str) -> None:
-    lab, snapshot = monitored(KillBus("A"), after_s, KillBus("B"))
+    lab, snapshot = monitored(KillProcess("bus-A"), after_s, KillProcess("bus-B"))
     status = as_json(snapshot, Addresses())
     lab._show(snapshot, status)
     cause, *effects = notices(lab)

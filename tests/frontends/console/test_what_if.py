@@ -32,8 +32,9 @@ from model.errors import Failure
 from model.lab.lab_document import lab_of
 from model.lab.lab_file import parse
 from model.scenario.actions import Action, Submit, name_of
-from model.scenario.fault_domains import RACK, domains
-from model.scenario.faults import CutArray, CutBuses, KillAll, KillBus, KillProcess
+from model.scenario.fault_domains import domains
+from model.scenario.faults import CutLinks, KillProcess
+from model.scenario.targets import RACK
 from model.status.health import Health, verdict
 from model.values import replace
 from tests.analysis.assess.designs import SHARE, case, design_text
@@ -52,7 +53,7 @@ HOSTS = [SingleFailure(FailureKind.HOST, node.name) for node in LAB.nodes]
 FAULT_SETS = (
     (KillProcess("HyperV-2"), KillProcess("HyperV-3")),
     (Submit(op.Offline("D2")), Submit(op.Pause("HyperV-4")), KillProcess("HyperV-1")),
-    (KillBus("A"), CutArray("HyperV-2")),
+    (KillProcess("bus-A"), CutLinks("HyperV-2", ("array",))),
 )
 
 
@@ -86,10 +87,10 @@ def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Action,
         ((Submit(op.Offline("D2")),), Health.HEALTHY),
         ((Submit(op.Pause("HyperV-2")),), Health.DEGRADED),
         ((KillProcess("HyperV-2"),), Health.DEGRADED),
-        ((KillBus("A"),), Health.DEGRADED),
-        ((CutBuses("HyperV-2"),), Health.DEGRADED),
-        ((CutArray("HyperV-2"),), Health.DEGRADED),
-        ((KillAll(),), Health.DOWN),
+        ((KillProcess("bus-A"),), Health.DEGRADED),
+        ((CutLinks("HyperV-2", ("bus",)),), Health.DEGRADED),
+        ((CutLinks("HyperV-2", ("array",)),), Health.DEGRADED),
+        ((KillProcess("all"),), Health.DOWN),
     ],
 )
 def test_replay_has_the_health_of_its_last_scene(faults: tuple[Action, ...], expected: Health) -> None:

@@ -18,7 +18,7 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition, VirtualDisk
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, LunId
 from model.errors import Exit, Failure
-from model.scenario.faults import KillProcess, StartForced, StartProcess
+from model.scenario.faults import KillProcess, StartProcess
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
 from node.core.disk.interface import WriteDisk
@@ -162,7 +162,7 @@ class MarkedSimulation(MarkedLab):
         self._lab.injector.inject(KillProcess("HV2"))
         wait(self._world, 40)
         yield
-        for fault in (KillProcess("HV1"), StartForced("HV2"), StartProcess("HV1")):
+        for fault in (KillProcess("HV1"), StartProcess("HV2", "force-quorum"), StartProcess("HV1")):
             self._lab.injector.inject(fault)
             wait(self._world, 10)
         self._lab.settle()

@@ -12,6 +12,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.scenario_file import Scenario, parse
 from model.lab.write_scenario import format_scenario
+from model.scenario.old_spellings import OLD_KINDS
 from model.scenario.scenario import ScenarioStep
 from model.status.cluster_view import ClusterView
 from model.values import replace
@@ -21,6 +22,10 @@ from sim.checkers.lab_state import cluster_view
 from sim.scenario.cluster import simulated_lab
 
 LABS = Path(__file__).parents[3] / "examples" / "labs"
+DRAWN = (
+    "kill", "kill-bus", "kill-witness", "kill-san", "kill-site", "freeze", "cut-route", "cut-bus", "cut-array",
+    "cut-site", "degrade", "break-vm", "drain", "move", "power-cut", "split-guests", "pause-guests", "kill-app",
+)  # fmt: skip
 
 
 @functools.cache
@@ -53,17 +58,18 @@ def test_attack_is_risky_if_it_takes_the_majority_or_the_array(lab: tuple[str, .
 def test_every_attack_and_repair_can_be_saved_as_a_step() -> None:
     scenario, view = healthy("two-sites")
     vms = [group.name for group in view.groups]
-    attacks = [*possible_attacks([view]), *guest_attacks(vms, knows_leader=True, can_kill=True)]
+    attacks = [*possible_attacks([view]), *guest_attacks(view.definition, vms, knows_leader=True, can_kill=True)]
     actions = [attack.action for attack in attacks] + [attack.repair for attack in attacks if attack.repair]
     steps = tuple(map(ScenarioStep, actions))
     assert parse("saved", format_scenario(replace(scenario, steps=steps))).steps == steps
 
 
 def test_seed_determines_the_rounds_and_every_kind_comes_before_a_repeat() -> None:
-    attacks = [*possible_attacks([healthy("two-sites")[1]]), *guest_attacks("ab", knows_leader=True, can_kill=True)]
-    first, again, other = (list(islice(draw_rounds(attacks, seed, 3), len(KINDS))) for seed in (7, 7, 8))
+    view = healthy("two-sites")[1]
+    attacks = [*possible_attacks([view]), *guest_attacks(view.definition, "ab", knows_leader=True, can_kill=True)]
+    first, again, other = (list(islice(draw_rounds(attacks, seed, 3), len(DRAWN))) for seed in (7, 7, 8))
     assert first == again != other
-    assert {drawn.attacks[0].kind for drawn in first} == set(KINDS)
+    assert {drawn.attacks[0].kind for drawn in first} == set(DRAWN) <= set(KINDS)
     assert {len(drawn.attacks) for drawn in first} == {1, 2, 3}
 
 
@@ -90,8 +96,14 @@ def test_choice_that_would_be_ignored_is_refused(kinds: list[str], targets: list
     assert raised.value.status is status
 
 
+@pytest.mark.parametrize(("old", "present"), OLD_KINDS.items())
+def test_earlier_name_of_a_kind_selects_the_same_attacks(old: str, present: str) -> None:
+    attacks = select(possible_attacks([healthy("two-nodes")[1]]), kinds=[old], targets=(), risky=True)
+    assert {attack.kind for attack in attacks} == {present}
+
+
 def test_only_enabled_networks_are_attacked_and_the_last_one_is_risky() -> None:
     networks = '[[cluster_network]]\nname = "LAN"\n[[cluster_network]]\nname = "iSCSI"\nrole = "none"\n[witness]'
     _, cluster = healthy("two-nodes", "[witness]", networks)
-    attacks = [attack for attack in possible_attacks([cluster]) if attack.kind in ("kill-bus", "cut-link")]
-    assert [(str(attack), bool(attack.risk)) for attack in attacks] == [("kill-bus bus-A", True)]
+    attacks = [attack for attack in possible_attacks([cluster]) if attack.kind in ("kill-bus", "cut-bus")]
+    assert [(str(attack), bool(attack.risk)) for attack in attacks] == [("kill bus-A", True)]

@@ -14,7 +14,7 @@ import pytest
 from model.errors import Exit
 from model.lab.scenario_file import parse
 from model.scenario.criteria import Criteria
-from model.scenario.faults import CutBuses, DegradeLinks
+from model.scenario.faults import CutLinks, DegradeLinks
 from orchestrator.clients.write_budget import SHARED_DISK
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
@@ -129,9 +129,9 @@ def test_watch_records_link_faults_and_saves_them_as_steps(lab: Lab) -> None:
         hvc cut HyperV-2 bus:A; hvc degrade HyperV-3 array --delay 2ms --loss 1% --rate 100Mbit
     """
     result = json.loads(lab.ok("chaos", "--watch", f"--workload={script}", "--json"))
-    assert [fault["kind"] for fault in result["faults"]] == ["cut-link", "degrade"]
+    assert [fault["kind"] for fault in result["faults"]] == ["cut-bus", "degrade"]
     steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
-    assert [type(step.action) for step in steps if step.action] == [CutBuses, DegradeLinks]
+    assert [type(step.action) for step in steps if step.action] == [CutLinks, DegradeLinks]
 
 
 def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab) -> None:

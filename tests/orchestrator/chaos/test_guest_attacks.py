@@ -14,7 +14,7 @@ VMS = [group.name for group in CLUSTER.groups]
 
 
 def covering_set(members: str, *, knows_leader: bool, seed: int = 1) -> list[tuple[str, str]]:
-    attacks = list(guest_attacks(members, knows_leader=knows_leader, can_kill=True))
+    attacks = list(guest_attacks(CLUSTER, members, knows_leader=knows_leader, can_kill=True))
     return [(found.attacks[0].kind, found.attacks[0].target) for found in covering_rounds(attacks, seed)]
 
 

@@ -19,7 +19,7 @@ from orchestrator.operate.faults.attack_claim import AttackClaim
 from runtime.process.link_store import LinkStore
 from tests.orchestrator.driver.recording_driver import RecordingDriver
 
-KILL = AttackChange(AttackChangeKind.KILL, "A1")
+KILL = AttackChange(AttackChangeKind.PROCESS, "kill A1", repair='{"do": "start", "target": "A1"}')
 THRESHOLD = AttackChange(AttackChangeKind.PROPERTY, "failover_threshold", "GUESTS", 2)
 
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import CutArray, CutBuses, CutLinks, DegradeLinks
-from model.scenario.link_changes import LinkFault, rules_after
+from model.scenario.faults import CutLinks, DegradeLinks, FaultImpact, LinkFault
+from model.scenario.link_changes import rules_after
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.recording.visible_faults import link_fault, process_faults
-from runs.verdict.records import FaultImpact
 from sim.faults.labs import Plan
 
 CLUSTER = Plan(3, 1).definition()
@@ -29,23 +28,23 @@ CLUSTER = Plan(3, 1).definition()
 def test_link_fault_has_its_impact_and_a_step_that_gives_the_same_rule(fault: LinkFault, impact: FaultImpact) -> None:
     (rule,) = rules_after(CLUSTER, (), fault, 0)
     visible = link_fault(CLUSTER, rule)
-    (step,) = visible.steps
+    step = visible.step
     assert isinstance(step, LinkFault)
     assert (visible.impact, rules_after(CLUSTER, (), step, 0)) == (impact, (rule,))
 
 
-@pytest.mark.parametrize(("network", "step"), [("heartbeat-b", CutBuses), ("storage", CutArray)])
-def test_disconnected_container_gives_a_step_that_the_simulator_can_replay(network: str, step: type) -> None:
+@pytest.mark.parametrize(("network", "link"), [("heartbeat-b", "bus:B"), ("storage", "array")])
+def test_disconnected_container_gives_a_step_that_the_simulator_can_replay(network: str, link: str) -> None:
     host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1), disconnected=(network,))
     (visible,) = process_faults(CLUSTER, [host])
-    assert [type(found) for found in visible.steps] == [step]
+    assert visible.step == CutLinks("HyperV-1", (link,))
 
 
 def test_host_without_the_clients_network_accounts_for_an_outage_until_it_is_connected() -> None:
     host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1), disconnected=("clients",))
     (visible,) = process_faults(CLUSTER, [host])
     assert visible.impact is FaultImpact.LASTING
-    assert visible.steps
+    assert visible.step == CutLinks("HyperV-1", ("network",))
 
 
 def test_process_whose_port_does_not_respond_is_not_called_killed() -> None:

@@ -15,25 +15,20 @@ from model.cluster.vocabulary import (
 )
 from model.errors import Exit, Failure
 from model.lab.scenario_file import parse
+from model.links.table import LinkKind
 from model.scenario.actions import Submit
 from model.scenario.faults import (
-    CrashArray,
-    CrashNode,
-    CutArray,
-    CutArrayPower,
-    CutBuses,
-    CutPeers,
+    CutLinks,
     DegradeLinks,
     Fault,
     FreezeProcess,
     HealLinks,
-    KillArray,
-    KillBus,
     KillProcess,
     PartitionNodes,
     RepairAll,
     StartProcess,
     ThawProcess,
+    target_of,
 )
 from model.scenario.replies import RequestReply
 from model.status.view import (
@@ -129,27 +124,29 @@ async def test_unfilled_role_is_reported(lab: FakeLab) -> None:
         await injector(lab).inject(KillProcess("owner of D1"))
 
 
-@pytest.mark.parametrize("fault", [CrashNode(ONE, 7), CrashArray(7), CutArrayPower()])
+@pytest.mark.parametrize(
+    "fault", [KillProcess(ONE, at_effect=7), KillProcess("san", at_effect=7), KillProcess("san", lose_cache=True)]
+)
 async def test_crash_faults_kill_the_process_and_are_idempotent(lab: FakeLab, fault: Fault) -> None:
     faults = injector(lab)
     for _ in range(2):
         await faults.inject(fault)
-    assert lab.states[ONE if isinstance(fault, CrashNode) else "san"] is ProcessState.DEAD
+    assert lab.states[target_of(fault)] is ProcessState.DEAD
 
 
 async def test_cut_keeps_its_link_direction_and_side(lab: FakeLab) -> None:
     faults = injector(lab)
-    await faults.inject(CutBuses(ONE, "out", link="A"))
-    await faults.inject(CutArray(ONE, "in", link="B"))
-    await faults.inject(CutPeers(ONE, side=(ONE, FOUR)))
+    await faults.inject(CutLinks(ONE, ("bus:A",), "out"))
+    await faults.inject(CutLinks(ONE, ("array:B",), "in"))
+    await faults.inject(CutLinks.of(ONE, LinkKind.PEERS, ONE, FOUR))
     assert lab.faults_at(ONE) == {"bus:A cut (out)", "array:B cut (in)", "peers:HyperV-4 cut"}
 
 
 async def test_healing_a_node_removes_peer_cuts_at_both_ends(lab: FakeLab) -> None:
     faults = injector(lab)
-    await faults.inject(CutPeers(ONE, "out"))
-    await faults.inject(CutBuses(ONE))
-    await faults.inject(CutPeers(TWO, side=(THREE,)))
+    await faults.inject(CutLinks(ONE, ("peers",), "out"))
+    await faults.inject(CutLinks(ONE, ("bus",)))
+    await faults.inject(CutLinks.of(TWO, LinkKind.PEERS, THREE))
     await faults.inject(HealLinks(THREE))
     assert lab.faults_at(ONE) == {"peers:HyperV-2 peers:HyperV-4 cut (out)", "bus cut"}
     assert lab.faults_at(TWO) == set()
@@ -159,11 +156,11 @@ async def test_healing_a_node_removes_peer_cuts_at_both_ends(lab: FakeLab) -> No
 
 async def test_node_gets_missed_changes_after_start_or_thaw(lab: FakeLab) -> None:
     faults = injector(lab)
-    await faults.inject(CutBuses(ONE))
+    await faults.inject(CutLinks(ONE, ("bus",)))
     await faults.inject(KillProcess(ONE))
     await faults.inject(DegradeLinks(ONE, ("peers",), "in", loss="25%"))
     await faults.inject(FreezeProcess(TWO))
-    await faults.inject(CutArray(TWO))
+    await faults.inject(CutLinks(TWO, ("array",)))
     assert lab.faults_at(TWO) == set()
     await faults.inject(StartProcess(ONE))
     await faults.inject(ThawProcess(TWO))
@@ -185,21 +182,21 @@ async def test_impairment_replaces_the_earlier_one_and_follows_the_time_scale(la
 
 
 async def test_simultaneous_changes_and_those_of_earlier_commands_are_kept(lab: FakeLab) -> None:
-    await injector(lab).inject(CutBuses(ONE))
+    await injector(lab).inject(CutLinks(ONE, ("bus",)))
     lab.link_store = LinkStore()
-    await asyncio.gather(*(injector(lab).inject(CutBuses(name)) for name in (TWO, THREE, FOUR)))
+    await asyncio.gather(*(injector(lab).inject(CutLinks(name, ("bus",))) for name in (TWO, THREE, FOUR)))
     assert [lab.faults_at(name) for name in (ONE, TWO, THREE, FOUR)] == [{"bus cut"}] * 4
 
 
 async def test_repair_heals_links_and_restores_all_processes(lab: FakeLab) -> None:
     faults = injector(lab)
     for fault in (
-        CutPeers(FOUR),
+        CutLinks(FOUR, ("peers",)),
         DegradeLinks(links=("peers",), duplicate="50%"),
         KillProcess(ONE),
         FreezeProcess(THREE),
-        KillArray(),
-        KillBus("A"),
+        KillProcess("san"),
+        KillProcess("bus-A"),
     ):
         await faults.inject(fault)
     await faults.inject(RepairAll())

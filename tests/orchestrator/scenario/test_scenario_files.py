@@ -13,9 +13,7 @@ from hypothesis import strategies as st
 
 from model.errors import Exit
 from model.lab.scenario_file import Scenario, parse
-from model.scenario.actions import name_of
-from model.scenario.fault_fields import StepTarget
-from model.scenario.faults import FAULTS, TargetedFault
+from model.scenario.faults import TargetedFault
 from model.scenario.scenario import ScenarioError
 
 LAB = 'why = "a test"\n[lab]\n'
@@ -156,20 +154,21 @@ def test_bom_and_crlf_are_accepted() -> None:
     assert parse("x", b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode()) == parse("x", text)
 
 
-def test_node_faults_accept_names_and_roles() -> None:
-    nodes = {name_of(kind).upper(): kind for kind in FAULTS.values() if kind.TARGET is StepTarget.NODE}
-    for kind in nodes.values():
-        for target in ("HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"):
-            numbers = "".join(f"{field.name} = {field.between.maximum}\n" for field in kind.fields() if field.between)
-            step = f'[[step]]\ndo = "{name_of(kind)}"\ntarget = "{target}"\n{numbers}'
-            fault = (
-                parse("x", LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n' + step).steps[0].action
-            )
-            assert isinstance(fault, TargetedFault)
-            assert (fault.kind, fault.target) == (kind, target)
-    cuts = {"CUT_BUSES", "CUT_PEERS", "CUT_ARRAY", "CUT_WITNESS", "CUT_NETWORK"}
-    monitors = {"CRASH_MONITOR", "HANG_MONITOR"}
-    assert {"KILL", "FREEZE", "CRASH", "HOLD_PATH", "SLOW_OFF", *monitors, *cuts} <= set(nodes)
+@pytest.mark.parametrize(
+    "keys",
+    [
+        *(f'do = "{do}"' for do in ("kill", "freeze", "crash_monitor", "hang_monitor")),
+        *(f'do = "{do}"\ndelay_s = 60' for do in ("hold_path", "slow_off")),
+        *(f'do = "cut"\nlinks = "{link}"' for link in ("bus", "peers:leader", "route", "array", "witness", "network")),
+        'do = "kill"\nat_effect = 1000',
+    ],
+)
+@pytest.mark.parametrize("target", ["HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"])
+def test_node_faults_accept_names_and_roles(keys: str, target: str) -> None:
+    lab = LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n'
+    fault = parse("x", f'{lab}[[step]]\n{keys}\ntarget = "{target}"\n').steps[0].action
+    assert isinstance(fault, TargetedFault)
+    assert fault.target == target
 
 
 _VALUES = st.one_of(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import ArrayLayout, ExecutedCommand
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from model.values import replace
 from runs.verdict import records as rec
 from runs.verdict.judge import judge
@@ -59,9 +60,7 @@ class ImaginedRun:
             self.now_s += INTERVAL_S
             self.add(rec.RequestEnded("D1", self.now_s, rec.RequestOutcome.UNKNOWN, error="no reply"))
 
-    def inject(
-        self, impact: rec.FaultImpact = rec.FaultImpact.FAILOVER, *, client: str = "", survivable: bool = False
-    ) -> None:
+    def inject(self, impact: FaultImpact = FaultImpact.FAILOVER, *, client: str = "", survivable: bool = False) -> None:
         self._faults += 1
         self.add(rec.FaultBegan(self._faults, "kill", "kill HV1", impact, client, survivable))
 

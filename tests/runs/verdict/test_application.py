@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from orchestrator.chaos import html_report
 from runs.verdict import records as rec
 from runs.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
@@ -27,7 +28,7 @@ class ApplicationRun(ImaginedRun):
         self.add(rec.LeadersObserved(("b",)))
         self.add(rec.LeadersObserved(("a",)))
         self.write(1)
-        self.add(rec.FaultBegan(1, "split-guests", "split-guests a", rec.FaultImpact.LASTING, absent=("a",)))
+        self.add(rec.FaultBegan(1, "split-guests", "split-guests a", FaultImpact.LASTING, absent=("a",)))
         self.write(2)
         if leader_moves:
             self.add(rec.LeadersObserved(("b",)))
@@ -128,7 +129,7 @@ def leadership(leader_from: str, *rounds: tuple[str, str]) -> str:
     run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), leader_from))
     run.add(rec.LeadersObserved(("a",)))
     for number, (absent, server) in enumerate(rounds, 1):
-        run.add(rec.FaultBegan(number, "split-guests", "split-guests", rec.FaultImpact.LASTING, absent=(absent,)))
+        run.add(rec.FaultBegan(number, "split-guests", "split-guests", FaultImpact.LASTING, absent=(absent,)))
         for member in "ab":  # the fault is not yet in force
             run.add(rec.ApplicationWrite(member, run.now_s + 0.0005, len(run.records)))
         run.serve(10)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
 from model.values import replace
 from orchestrator.chaos.html_report import render
 from runs.verdict import records as rec
@@ -130,15 +131,15 @@ def test_design_that_cannot_lose_another_host_fails_despite_a_failover() -> None
 @pytest.mark.parametrize(
     ("impact", "client", "down_s", "fails"),
     [
-        (rec.FaultImpact.NONE, "", 4, True),
-        (rec.FaultImpact.FAILOVER, "D2", 4, True),
-        (rec.FaultImpact.FAILOVER, "", 4, False),
-        (rec.FaultImpact.FAILOVER, "", 2 * ALLOWED_S, True),
-        (rec.FaultImpact.LASTING, "", 2 * ALLOWED_S, False),
+        (FaultImpact.NONE, "", 4, True),
+        (FaultImpact.FAILOVER, "D2", 4, True),
+        (FaultImpact.FAILOVER, "", 4, False),
+        (FaultImpact.FAILOVER, "", 2 * ALLOWED_S, True),
+        (FaultImpact.LASTING, "", 2 * ALLOWED_S, False),
     ],
 )
 def test_fault_accounts_only_for_the_outage_that_it_can_cause(
-    impact: rec.FaultImpact, client: str, down_s: float, fails: bool
+    impact: FaultImpact, client: str, down_s: float, fails: bool
 ) -> None:
     run = after_a_failover()
     run.inject(impact, client=client)
@@ -348,7 +349,7 @@ def test_single_reply_does_not_halve_an_outage(faults_s: tuple[float, ...], leng
 def test_outage_of_the_own_clients_is_inconclusive_but_excuses_no_later_one(later_down_s: float, outcome: str) -> None:
     run = ImaginedRun(replace(WATCH, max_downtime_s=5))
     run.serve()
-    run.add(rec.FaultBegan(0, OWN_NETWORK, "disconnect console from clients", rec.FaultImpact.LASTING))
+    run.add(rec.FaultBegan(0, OWN_NETWORK, "disconnect console from clients", FaultImpact.LASTING))
     run.down(10)
     run.repair()
     run.serve(10)

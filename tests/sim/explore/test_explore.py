@@ -15,24 +15,10 @@ from pathlib import Path
 import pytest
 
 from frontends import cli
-from model import operations as op
 from model.cluster.definition import FileWitnessKind
-from model.scenario.faults import (
-    FAULTS,
-    CorruptApp,
-    CorruptOs,
-    FillDisk,
-    HealLinks,
-    InfectVm,
-    StartArray,
-    StartBus,
-    StartProcess,
-    StartWitness,
-    ThawProcess,
-)
 from model.values import replace
 from sim.explore.campaign import MIN_BATCHES, Campaign, CampaignFile, CampaignReport, Pool, SeedResult, explore, run_one
-from sim.explore.coverage import PAIR_LINES, PAIRED, Coverage, coverage_of, table
+from sim.explore.coverage import DRAWN, PAIR_LINES, PAIRED, Coverage, coverage_of, table
 from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import draw
 
@@ -288,16 +274,11 @@ def test_random_labs_are_reproducible_and_cover_all_variants() -> None:
     shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1), Plan(volumes=1, on_volumes=2, checkpoints=True)]
     plans += [Plan(layout_changes=True), Plan(hardware=1)]
-    kinds = {scheduled.action.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
-    never = {kind for kind in FAULTS.values() if not kind.IN_CAMPAIGNS}
-    repairs = {
-        StartProcess, ThawProcess, HealLinks, StartBus, StartArray,
-        StartWitness,
-    }  # fmt: skip
-    permanent = {  # the cluster cannot recover from these, so the lab would never be healthy again
-        CorruptOs, CorruptApp, InfectVm, FillDisk,
-    }  # fmt: skip
-    assert kinds == {*FAULTS.values(), *op.OPERATIONS.values()} - never - repairs - permanent
+    actions = [scheduled.action for plan in plans for seed in range(60) for scheduled in draw(plan, seed)]
+    drawn = {action.category for action in actions}
+    repairs = {repair.category for action in actions if (repair := action.repair()) is not None}
+    only_in_lab_files = {"kill-site", "cut-site"}
+    assert set(DRAWN) - drawn - repairs == only_in_lab_files
 
 
 def test_random_lab_gives_each_disk_its_own_lun() -> None:
@@ -319,7 +300,7 @@ def test_coverage_merges_in_any_order_and_lists_gaps() -> None:
         backward.add(part)
     assert forward.as_json() == backward.as_json()
     lines = list(table(coverage_of((), ())))
-    assert any(line.startswith("faults") and "KILL" in line for line in lines)
+    assert any(line.startswith("faults") and "cut-bus" in line for line in lines)
     assert asdict(done[0]) == asdict(replace(run_one(CAMPAIGN, 1), cpu_s=done[0].cpu_s))
 
 

@@ -10,7 +10,7 @@ from model import operations as op
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
 from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CutNetwork
+from model.scenario.faults import CutLinks
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -73,7 +73,7 @@ def kill(world: CheckedWorld) -> None:
 
 
 def unplug(world: CheckedWorld) -> None:
-    FaultInjector(world).inject(CutNetwork("HyperV-2"))
+    FaultInjector(world).inject(CutLinks("HyperV-2", ("network",)))
     wait(world, 3)
 
 

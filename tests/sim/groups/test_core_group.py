@@ -10,7 +10,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, US_PER_S, ResourceState
 from model.history.facts import FactKind
-from model.scenario.faults import CutBuses, CutLinks, FreezeProcess, HealLinks, KillWitness, PartitionNodes, ThawProcess
+from model.scenario.faults import CutLinks, FreezeProcess, HealLinks, KillProcess, PartitionNodes, ThawProcess
 from model.status import redundancy
 from model.status.cluster_view import ClusterView
 from model.values import replace
@@ -109,7 +109,7 @@ def test_new_witness_is_online_although_the_old_one_was_offline() -> None:
 
 def test_start_of_an_unreachable_witness_fails() -> None:
     world = running(Plan(nodes=2, vms=1, file_witness=FileWitnessKind.FILE_SHARE))
-    FaultInjector(world).inject(KillWitness())
+    FaultInjector(world).inject(KillProcess("witness"))
     wait(world, 40)
     assert states(world) == [ONLINE, ONLINE, FAILED]
     assert send_request(world, op.Online("File Share Witness"), seconds=30).code == "failed"
@@ -208,7 +208,7 @@ def test_group_moves_to_a_node_that_has_the_network_of_its_address(everywhere: b
     world = running(Plan(nodes=3, vms=1))
     first = leader(world)
     for machine in world.machines.values() if everywhere else (first,):
-        FaultInjector(world).inject(CutBuses(machine.name, link="A"))
+        FaultInjector(world).inject(CutLinks(machine.name, ("bus:A",)))
     wait(world, 60)
     assert (leader(world) is first) == everywhere
     assert states(world) == ([FAILED, OFFLINE, ONLINE] if everywhere else [ONLINE] * 3)

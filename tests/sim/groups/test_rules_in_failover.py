@@ -16,7 +16,7 @@ from model.cluster.definition import Role
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
 from model.cluster.vocabulary import NodeId, OfflineAction
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray
+from model.scenario.faults import CutLinks
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -131,7 +131,7 @@ def test_graceful_stop_moves_same_node_vms_together() -> None:
 def test_storage_path_loss_moves_same_node_vms_together() -> None:
     """Neither VM waits for the other to move first."""
     world = lab(1, 1, 2, rules=(PAIR,))
-    FaultInjector(world).inject(CutArray("HyperV-1"))
+    FaultInjector(world).inject(CutLinks("HyperV-1", ("array",)))
     wait(world, 60)
     assert owners(world)["D1"] == owners(world)["D2"] != ONE
 

@@ -7,7 +7,8 @@ import pytest
 from model.cluster.policy import Policy
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CutNetwork, Fault, HealLinks
+from model.links.table import LinkKind
+from model.scenario.faults import CutLinks, Fault, HealLinks
 from model.values import replace
 from node.core.vm.interface import Append
 from sim.checkers.lab import CheckedWorld
@@ -16,7 +17,7 @@ from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 NETWORK = "Production"
-UNPLUG, HEAL = CutNetwork, HealLinks
+UNPLUG, HEAL = CutLinks, HealLinks
 
 
 def running(profile: str = "ws2012r2", policy: Policy | None = None, possible: tuple[int, ...] = ()) -> CheckedWorld:
@@ -40,7 +41,7 @@ def inject(world: CheckedWorld, kind: type[Fault], *nodes: int) -> int:
     """Unplug or reconnect the network cable of each node. Return the current time."""
     for node in nodes:
         name = f"HyperV-{node}"
-        FaultInjector(world).inject(CutNetwork(name, NETWORK) if kind is UNPLUG else HealLinks(name))
+        FaultInjector(world).inject(CutLinks.of(name, LinkKind.NETWORK, NETWORK) if kind is UNPLUG else HealLinks(name))
     return world.now
 
 

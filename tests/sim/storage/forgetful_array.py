@@ -6,13 +6,7 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.scenario.actions import Submit
-from model.scenario.faults import (
-    KillArray,
-    KillProcess,
-    PartitionNodes,
-    StartArray,
-    StartForced,
-)
+from model.scenario.faults import KillProcess, PartitionNodes, StartProcess
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -40,11 +34,11 @@ def forget_forced_owner(after: FactKind) -> CheckedWorld:
     wait(world, 30)
     inject(Submit(op.Offline("D1"), via="HyperV-1"))
     wait(world, 20)
-    inject(StartForced(forced))
+    inject(StartProcess(forced, "force-quorum"))
     _until(world, after)
     inject(KillProcess(forced))
-    inject(KillArray())
-    inject(StartArray())
+    inject(KillProcess("san"))
+    inject(StartProcess("san"))
     wait(world, 5)
     inject(Submit(op.Online("D1"), via="HyperV-1"))
     return world

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from model.cluster.vocabulary import GroupState
 from model.history.facts import FactKind
-from model.scenario.faults import KillArray, KillProcess, StartArray
+from model.scenario.faults import KillProcess, StartProcess
 from model.status.view import ProblemView
 from node.core.status import view_of
 from sim.checkers.lab import CheckedWorld
@@ -26,10 +26,10 @@ def test_vms_wait_for_array_and_status_shows_why() -> None:
     """The outage uses up no restarts or failovers, and the problem clears when the array returns."""
     world = running(Plan(nodes=3, vms=3), 1, 2, 3)
     injector, began = FaultInjector(world), world.now
-    injector.inject(KillArray())
+    injector.inject(KillProcess("san"))
     wait(world, 90)
     assert problem(world, "D1") == ProblemView("no possible owner can reach the array", 0)
-    injector.inject(StartArray())
+    injector.inject(StartProcess("san"))
     wait(world, 20)
     assert owners(world) == {"D1": 1, "D2": 2, "D3": 3}
     assert problem(world, "D1") is None
@@ -41,12 +41,12 @@ def test_vms_wait_for_array_and_status_shows_why() -> None:
 def test_array_outage_counts_no_failures_across_leader_change() -> None:
     world = running(Plan(nodes=5, vms=5), 1, 2, 3, 4, 5)
     injector = FaultInjector(world)
-    injector.inject(KillArray())
+    injector.inject(KillProcess("san"))
     wait(world, 90)
     first = leader(world).node
     injector.inject(KillProcess(f"HyperV-{first}"))
     wait(world, 60)
-    injector.inject(StartArray())
+    injector.inject(StartProcess("san"))
     wait(world, 30)
     assert leader(world).node != first
     assert {name: owner for name, owner in owners(world).items() if name != f"D{first}"} == {

@@ -11,13 +11,7 @@ from model import operations as op
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.scenario.actions import Submit
-from model.scenario.faults import (
-    FreezeProcess,
-    KillArray,
-    PartitionNodes,
-    StartArray,
-    ThawProcess,
-)
+from model.scenario.faults import FreezeProcess, KillProcess, PartitionNodes, StartProcess, ThawProcess
 from node.core.disk import opening
 from node.core.quorum.lease import QuorumLease
 from sim.checkers.lab import CheckedWorld
@@ -66,8 +60,8 @@ def _thaw_superseded_owner(group: str) -> CheckedWorld:
     inject(PartitionNodes(side=(f"HyperV-{LATE}",)))
     _until(world, FactKind.DISK_ONLINE)
     wait(world, 0.3)
-    inject(KillArray())
-    inject(StartArray())
+    inject(KillProcess("san"))
+    inject(StartProcess("san"))
     inject(ThawProcess(f"HyperV-{LATE}"))
     return world
 

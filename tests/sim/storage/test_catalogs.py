@@ -7,7 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.identity import vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
-from model.scenario.faults import CutArray, CutArrayPower, KillAll, KillProcess, RepairAll, StartForced
+from model.scenario.faults import CutLinks, KillProcess, RepairAll, StartProcess
 from model.storage.catalog_format import LABEL_LBA, read_lun
 from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
@@ -77,7 +77,7 @@ def test_volume_that_returns_is_reserved_again_if_the_array_has_forgotten_its_ke
     lab = Operator(volumes=1, aptpl=False)
     lun = database_of(lab).volumes["Volume1"].lun
     lab.perform(op.Offline("D1"), op.RemoveVolume("Volume1"))
-    lab.do(CutArrayPower(), seconds=1)
+    lab.do(KillProcess("san", lose_cache=True), seconds=1)
     lab.do(RepairAll(), seconds=10)
     lab.perform(op.AddVolume(str(lun)), op.RegisterVm("D1", start=True))
     assert_serves(lab)
@@ -111,12 +111,12 @@ def test_lun_with_unknown_data_is_not_written(operation: op.Operation) -> None:
 def test_damaged_catalog_keeps_its_volume_unmounted_until_it_is_repaired(part: str) -> None:
     lab = Operator(volumes=1)
     medium = lab.world.array.media[database_of(lab).volumes["Volume1"].lun]
-    lab.do(KillAll(), seconds=1)
+    lab.do(KillProcess("all"), seconds=1)
     contents = read_lun(medium.read)
     assert contents is not None
     lba = LABEL_LBA if part == "label" else contents.label.blocks.start
     intact = medium.write(lba, JUNK)[lba]
-    lab.do(StartForced("HyperV-1"), seconds=20)
+    lab.do(StartProcess("HyperV-1", "force-quorum"), seconds=20)
     assert database_of(lab).layout.catalog_problems
     assert not database_of(lab).groups["D1"].runs
     assert not lab.send(op.AddVhd("Volume1", "1 MiB"), node="HyperV-1").ok
@@ -138,11 +138,11 @@ def test_reply_says_when_a_lun_cannot_record_a_change() -> None:
 def test_retry_does_not_report_a_disk_that_forced_quorum_has_undone() -> None:
     lab = Operator(volumes=1)
     for node in ("HyperV-1", "HyperV-2", "HyperV-3"):
-        lab.do(CutArray(node))
+        lab.do(CutLinks(node, ("array",)))
     lab.submit(op.AddVhd("Volume1", "1 MiB"), seconds=0.5, retry=True)
     assert lab.world.definition.detached_disks
-    lab.do(KillAll(), seconds=1)
-    lab.do(StartForced("HyperV-1"))
+    lab.do(KillProcess("all"), seconds=1)
+    lab.do(StartProcess("HyperV-1", "force-quorum"))
     lab.do(RepairAll(), seconds=30)
     assert not lab.world.definition.detached_disks
     reply = lab.faults.last_reply()
@@ -181,7 +181,7 @@ def test_new_layer_replaces_a_discarded_saved_state_in_its_extent() -> None:
 def test_new_vm_writes_nothing_until_its_volume_lists_it() -> None:
     lab = Operator(volumes=1)
     lab.perform(op.MoveCsv("Volume1", "HyperV-3"))
-    lab.do(CutArray("HyperV-3"))
+    lab.do(CutLinks("HyperV-3", ("array",)))
     lab.submit(op.AddVm("Web", "Volume1", "1 MiB", node="HyperV-2"))
     wait(lab.world, 5)
     lab.do(RepairAll(), seconds=30)
@@ -202,9 +202,9 @@ def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_remove
     lab.world.array.mask(SPARE)
     lab.submit(op.RemoveCheckpoint("D1"))
     lab.run_until(lambda: [state.lun for state in database_of(lab).catalogs.lagging("D1")] == [SPARE])
-    lab.do(KillAll(), seconds=1)
+    lab.do(KillProcess("all"), seconds=1)
     lab.world.array.mask(SPARE, masked=False)
-    lab.do(StartForced("HyperV-3" if awaits_registration else "HyperV-1"), seconds=20)
+    lab.do(StartProcess("HyperV-3" if awaits_registration else "HyperV-1", "force-quorum"), seconds=20)
     if awaits_registration:
         lab.perform(op.RegisterVm("D1", start=True))
     assert not database_of(lab).virtual.checkpoints("D1").checkpoints

@@ -6,7 +6,7 @@ import pytest
 
 from model import operations as op
 from model.history.facts import FactKind
-from model.scenario.faults import CrashArray, CrashNode, CrashVm, Fault, HoldPath, KillAll, RepairAll, StartAll
+from model.scenario.faults import BreakVm, HoldPath, KillProcess, RepairAll, StartProcess
 from model.status import health
 from model.storage.checkpoints import MAX_CHECKPOINTS
 from sim.checkers.lab_state import lab_state
@@ -22,12 +22,12 @@ def test_checkpoint_leaves_vm_running_and_survives_loss_of_every_node(volumes: i
     assert lab.send(op.TakeCheckpoint("D1", "monday")).ok
     assert (lab.count(FactKind.VM_STOPPED), lab.world.clients.slow_writes) == (0, [])
     taken = lab.checkpoints()
-    lab.do(KillAll())
-    lab.do(StartAll(), seconds=30)
+    lab.do(KillProcess("all"))
+    lab.do(StartProcess("all"), seconds=30)
     assert lab.checkpoints() == taken
     assert lab.send(op.RestoreCheckpoint("D1", "MONDAY")).ok
     written = lab.world.checker.records("D1")
-    lab.do(CrashVm("D1"), 10)
+    lab.do(BreakVm("D1"), 10)
     assert lab.restores() == [taken["monday"]]
     assert lab.world.checker.records("D1") > written
 
@@ -54,13 +54,13 @@ def test_bad_checkpoint_requests_are_refused() -> None:
 
 
 @pytest.mark.search
-@pytest.mark.parametrize("kind", [CrashArray, CrashNode])
-def test_restore_completes_after_a_crash_at_any_step(kind: type[Fault]) -> None:
+@pytest.mark.parametrize("process", ["san", "HyperV-1"])
+def test_restore_completes_after_a_crash_at_any_step(process: str) -> None:
     """The array or the owner dies after each of many numbers of effects."""
     for effects in range(1, 70, amount(23, 1)):
         lab = Operator()
         assert lab.send(op.TakeCheckpoint("D1"), 8).ok
-        lab.do(CrashNode("HyperV-1", effects) if kind is CrashNode else CrashArray(effects))
+        lab.do(KillProcess(process, at_effect=effects))
         lab.submit(op.RestoreCheckpoint("D1"), 1, retry=True)
         lab.do(RepairAll(), seconds=25)
         assert lab.restores() == list(lab.checkpoints().values()), effects

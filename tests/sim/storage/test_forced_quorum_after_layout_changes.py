@@ -9,16 +9,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId
-from model.scenario.faults import (
-    CrashVm,
-    CutArray,
-    KillAll,
-    KillProcess,
-    PartitionNodes,
-    RepairAll,
-    StartAll,
-    StartForced,
-)
+from model.scenario.faults import BreakVm, CutLinks, KillProcess, PartitionNodes, RepairAll, StartProcess
 from model.storage.catalog_format import LABEL_LBA
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
@@ -43,9 +34,9 @@ def leave_behind(lab: Operator) -> Operator:
 
 
 def force_old_database(lab: Operator) -> None:
-    lab.do(KillAll())
-    lab.do(StartForced("HyperV-3"), seconds=60)
-    lab.do(StartAll(), seconds=20)
+    lab.do(KillProcess("all"))
+    lab.do(StartProcess("HyperV-3", "force-quorum"), seconds=60)
+    lab.do(StartProcess("all"), seconds=20)
 
 
 def group(lab: Operator, name: str = "D1") -> Group:
@@ -82,7 +73,7 @@ def test_vm_does_not_start_on_an_abandoned_copy() -> None:
     lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     lab.submit(op.MoveStorage("D1", str(OWN)))
     lab.run_until(lambda: len(contents(lab, OWN)) > 2 * HEADER_BLOCKS)
-    lab.do(CrashVm("D1"), seconds=15)
+    lab.do(BreakVm("D1"), seconds=15)
     assert whole_disks(lab, (OWN, SPARE)) == [SPARE]
     force_old_database(lab)
     assert group(lab).definition.disk.lun == SPARE
@@ -172,7 +163,7 @@ def test_move_that_has_committed_only_at_its_source_is_completed() -> None:
     lab = leave_behind(Operator())
     lab.submit(op.MoveStorage("D1", str(SPARE)))
     lab.run_until(lambda: not whole_disks(lab, (OWN,)))
-    lab.do(KillAll(), seconds=1)
+    lab.do(KillProcess("all"), seconds=1)
     assert whole_disks(lab, (OWN, SPARE)) == []
     force_old_database(lab)
     assert whole_disks(lab, (OWN, SPARE)) == [SPARE]
@@ -182,7 +173,7 @@ def test_move_that_has_committed_only_at_its_source_is_completed() -> None:
 def test_side_that_still_has_quorum_changes_nothing_on_a_volume_of_the_forced_side() -> None:
     lab = leave_behind(Operator(volumes=1))
     lab.do(PartitionNodes(side=("HyperV-3",)))
-    lab.do(StartForced("HyperV-3"), seconds=130)
+    lab.do(StartProcess("HyperV-3", "force-quorum"), seconds=130)
     assert lab.send(op.AddVm("Shop", "Volume1", "8 MiB"), 5, node="HyperV-3").ok
     assert "a newer owner" in lab.send(op.AddVm("Web", "Volume1", "1 MiB"), 30).text
     assert not lab.send(op.AddVhd("Volume1", "1 MiB")).ok
@@ -194,8 +185,8 @@ def test_two_forced_databases_keep_each_others_disks(started: bool) -> None:
     lab = Operator(volumes=1)
     lab.do(KillProcess("HyperV-1"), seconds=15)
     lab.perform(op.AddVm("Shop", "Volume1", "8 MiB", start=started))
-    lab.do(KillAll())
-    lab.do(StartForced("HyperV-1"), seconds=20)
+    lab.do(KillProcess("all"))
+    lab.do(StartProcess("HyperV-1", "force-quorum"), seconds=20)
     lab.perform(op.AddVhd("Volume1", "1 MiB"), op.TakeCheckpoint("D1", "forced"))
     force_old_database(lab)
     lab.perform(op.Online("Shop"))
@@ -216,9 +207,9 @@ def test_disk_that_moved_to_the_path_of_a_deleted_disk_replaces_it() -> None:
 
 def test_nothing_is_allocated_until_a_node_has_read_the_catalogs() -> None:
     lab = Operator(volumes=1)
-    lab.do(KillAll())
-    lab.do(CutArray("HyperV-1"))
-    lab.do(StartForced("HyperV-1"), seconds=2)
+    lab.do(KillProcess("all"))
+    lab.do(CutLinks("HyperV-1", ("array",)))
+    lab.do(StartProcess("HyperV-1", "force-quorum"), seconds=2)
     assert "not mounted" in lab.send(op.AddVhd("Volume1", "1 MiB"), 45, node="HyperV-1").text
     lab.do(RepairAll(), seconds=20)
     lab.perform(op.AddVhd("Volume1", "1 MiB"))
@@ -281,10 +272,10 @@ def test_volume_that_is_read_again_during_a_move_keeps_the_disk_at_the_other_end
     medium = lab.world.array.media[source]
     lab.perform(op.PowerVm("D1", "turn-off"))
     move_until_source_forwards(lab)
-    lab.do(KillAll())
+    lab.do(KillProcess("all"))
     lab.world.array.mask(target)
     intact = medium.write(LABEL_LBA, b"x" * BLOCK_BYTES)[LABEL_LBA]
-    lab.do(StartAll(), seconds=20)
+    lab.do(StartProcess("all"), seconds=20)
     assert database_of(lab).catalogs.problem(source)
     assert database_of(lab).virtual.open_order("D1")
     medium.write(LABEL_LBA, intact)
@@ -324,7 +315,7 @@ def test_own_lun_is_not_reused_while_the_other_end_of_its_unconfirmed_move_is_un
     lab = leave_behind(Operator())
     lab.submit(op.MoveStorage("D1", str(SPARE)))
     lab.run_until(lambda: not whole_disks(lab, (OWN,)))
-    lab.do(KillAll(), seconds=1)
+    lab.do(KillProcess("all"), seconds=1)
     lab.world.array.mask(SPARE)
     force_old_database(lab)
     assert not lab.send(op.AddVm("Web", f"LUN {OWN}", "1 MiB"), 10).ok

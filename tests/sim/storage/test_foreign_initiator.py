@@ -10,14 +10,12 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.scenario.actions import Submit
 from model.scenario.faults import (
-    CutArray,
+    CutLinks,
     FreezeProcess,
     HealLinks,
     HoldPath,
-    KillArray,
     KillProcess,
     RepairAll,
-    StartArray,
     StartProcess,
     ThawProcess,
 )
@@ -51,12 +49,17 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> CheckedWorld:
                 case 4:
                     injector.inject(Submit(op.Online(draw.choice(("D1", "D2", "D3")))))
                 case 5:
-                    faults = (FreezeProcess(node), KillProcess(node), CutArray(node), HoldPath(node, delay_s=5))
+                    faults = (
+                        FreezeProcess(node),
+                        KillProcess(node),
+                        CutLinks(node, ("array",)),
+                        HoldPath(node, delay_s=5),
+                    )
                     injector.inject(draw.choice(faults))
                 case 6:
                     injector.inject(draw.choice((ThawProcess(node), StartProcess(node))))
                 case _:
-                    injector.inject(draw.choice((KillArray(), StartArray(), HealLinks())))
+                    injector.inject(draw.choice((KillProcess("san"), StartProcess("san"), HealLinks())))
         except NoSuchTarget:
             pass
         world.run_for(draw.choice((1, 20, 500, 2_000, 8_000)) * US_PER_MS)

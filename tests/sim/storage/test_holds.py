@@ -10,7 +10,7 @@ import pytest
 from model import operations as op
 from model.cluster.holds import Purpose
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
-from model.scenario.faults import KillAll, StartAll
+from model.scenario.faults import KillProcess, StartProcess
 from model.storage.scsi import PersistentReserveOut, ReserveOut, Status, SynchronizeCache
 from tests.mutants import in_holds
 from tests.mutants.patching import Mutant, applied
@@ -59,8 +59,8 @@ def test_held_disk_is_not_moved_restored_removed_or_replaced(purpose: Purpose) -
         assert lab.send(op.TakeCheckpoint("D1")).ok
     assert lab.send(op.Offline("D1"), 30).ok
     assert lab.send(op.HoldDisk("D1", "first", purpose)).ok
-    lab.do(KillAll())
-    lab.do(StartAll(), seconds=30)
+    lab.do(KillProcess("all"))
+    lab.do(StartProcess("all"), seconds=30)
     refused = {name for name, operation in conflicts.items() if "in use by first" in lab.send(operation, 30).text}
     assert refused == set(conflicts) - ({"start"} if purpose == "backup" else set())
     assert lab.send(op.ReleaseDisk("D1", "first")).ok

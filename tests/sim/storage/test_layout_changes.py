@@ -8,18 +8,8 @@ from model import operations as op
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, TRAILER_BLOCKS, US_PER_MS, GroupState, LunId
 from model.history.facts import FactKind
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import (
-    CutArrayPower,
-    FreezeProcess,
-    HideLun,
-    KillAll,
-    KillProcess,
-    RepairAll,
-    StartAll,
-    StartForced,
-    ThawProcess,
-)
+from model.scenario.faults import FreezeProcess, HideLun, KillProcess, RepairAll, StartProcess, ThawProcess
+from model.scenario.targets import LEADER, OWNER_OF
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
 from model.storage.space import volume_space
@@ -42,7 +32,7 @@ def test_kill_at_any_step_leaves_one_disk_with_every_write(victim: str) -> None:
         lab = Operator()
         lab.submit(op.MoveStorage("D1", str(SPARE)))
         lab.world.run_for(delay_us)
-        lab.faults.inject(CutArrayPower() if victim == "array" else KillProcess(victim))
+        lab.faults.inject(KillProcess("san", lose_cache=True) if victim == "array" else KillProcess(victim))
         wait(lab.world, 1)
         lab.do(RepairAll(), seconds=15)
         assert_serves(lab)
@@ -69,9 +59,9 @@ def test_forced_quorum_on_an_old_database_finds_the_moved_disk() -> None:
     lab.do(KillProcess("HyperV-3"), seconds=15)
     lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert lab.count(FactKind.STORAGE_MOVED) == 1
-    lab.do(KillAll())
-    lab.do(StartForced("HyperV-3"), seconds=60)
-    lab.do(StartAll(), seconds=20)
+    lab.do(KillProcess("all"))
+    lab.do(StartProcess("HyperV-3", "force-quorum"), seconds=60)
+    lab.do(StartProcess("all"), seconds=20)
     assert database_of(lab).groups["D1"].definition.disk.lun == SPARE
     assert_serves(lab)
 
@@ -132,7 +122,7 @@ def test_owner_grows_the_lun_for_dynamic_disks_that_exceed_their_volume() -> Non
     assert lab.world.array.images[SPARE].blocks == FIRST_EXTENT + 2 * (HEADER_BLOCKS + large) + TRAILER_BLOCKS
     home = database_of(lab).groups["D1"].definition.disk.lun
     lab.submit(op.MoveStorage("Web", str(home)), seconds=2)
-    lab.do(CutArrayPower())
+    lab.do(KillProcess("san", lose_cache=True))
     lab.do(RepairAll(), seconds=15)
     groups = database_of(lab).groups
     assert {name: (group.definition.disk.lun, group.state) for name, group in groups.items()} == {

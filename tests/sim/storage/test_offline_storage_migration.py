@@ -8,8 +8,8 @@ from model import operations as op
 from model.cluster.vocabulary import OWN_LUN_ANCHOR, Instant, LunId
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import LEADER, OWNER_OF
-from model.scenario.faults import CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
+from model.scenario.faults import CutLinks, HideLun, KillProcess, RepairAll
+from model.scenario.targets import LEADER, OWNER_OF
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
 from model.storage.orders import OrderKind
@@ -58,7 +58,7 @@ def test_interruption_at_any_step_leaves_one_disk(event: str) -> None:
     """A kill, a start of the VM or a cancellation leaves the disk on the source or the target, and both occur."""
     outcomes = set()
     faults: dict[str, Action] = {
-        "array": CutArrayPower(),
+        "array": KillProcess("san", lose_cache=True),
         "start": Submit(op.Online("D1")),
         "cancel": Submit(op.CancelMoveStorage("D1")),
     }
@@ -143,7 +143,7 @@ def test_restored_disk_keeps_its_mark() -> None:
 def test_cancellation_gives_the_remedy_while_the_owner_cannot_reach_the_array() -> None:
     """The owner waits for a path indefinitely. Another owner ends the migration."""
     lab = with_vm_off()
-    lab.do(CutArray("HyperV-1"))
+    lab.do(CutLinks("HyperV-1", ("array",)))
     lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=30)
     text = lab.send(op.CancelMoveStorage("D1")).text
     assert text == "the owner of D1, HyperV-1, has no path to the array; restore a path, or run `hvc move D1`"

@@ -8,8 +8,8 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
-from model.scenario.fault_fields import OWNER_OF
-from model.scenario.faults import CrashVm, HoldPath
+from model.scenario.faults import BreakVm, HoldPath
+from model.scenario.targets import OWNER_OF
 from sim.faults.run_seed import Plan, SeedVerdict, run_history, run_seed
 from sim.faults.schedule import ScheduledAction
 from tests.conftest import amount
@@ -47,7 +47,7 @@ def test_vm_continues_over_another_path_and_only_the_reset_protects_its_data(pla
 @either_disk
 @pytest.mark.parametrize(
     ("then", "moves"),
-    [(Submit(op.Move("D1", type="live")), True), (CrashVm("D1"), False)],
+    [(Submit(op.Move("D1", type="live")), True), (BreakVm("D1"), False)],
     ids=["live migration", "restart"],
 )
 def test_array_rejects_the_delayed_write_of_an_earlier_instance(plan: Plan, then: Action, moves: bool) -> None:

@@ -13,7 +13,7 @@ from model.cluster.identity import vm_guid
 from model.cluster.vm import Vm
 from model.cluster.vocabulary import LunId
 from model.errors import Failure
-from model.scenario.faults import KillAll, KillProcess, RepairAll, StartForced
+from model.scenario.faults import KillProcess, RepairAll, StartProcess
 from model.status.unregistered import unregistered_vms
 from model.values import replace
 from model.vms import real_settings, registration
@@ -92,7 +92,7 @@ def test_vm_whose_switch_was_lost_by_forced_quorum_needs_another() -> None:
     )
     lab.do(KillProcess("HyperV-1"))
     lab.do(KillProcess("HyperV-2"))
-    lab.do(StartForced("HyperV-3"), seconds=30)
+    lab.do(StartProcess("HyperV-3", "force-quorum"), seconds=30)
     assert "--switch" in lab.send(op.RegisterVm("Late"), 1, node="HyperV-3").text
     lab.perform(op.RegisterVm("Late", switch="", start=True))
     assert "Backup" not in lab.world.definition.networks
@@ -174,10 +174,10 @@ def test_checkpoint_that_only_one_disk_has_committed_does_not_appear_with_the_re
     lun = lab.world.definition.volumes[1].lun
     lab.world.array.mask(lun)
     lab.run_until(lambda: pins(lab) > 0)
-    lab.do(KillAll(), seconds=1)
+    lab.do(KillProcess("all"), seconds=1)
     assert pins(lab) == 1
     lab.world.array.mask(lun, masked=False)
-    lab.do(StartForced("HyperV-3"), seconds=20)
+    lab.do(StartProcess("HyperV-3", "force-quorum"), seconds=20)
     lab.perform(op.RegisterVm("New", start=True))
     assert not database_of(lab).virtual.checkpoints("New").checkpoints
     lab.do(RepairAll(), seconds=20)

@@ -7,7 +7,7 @@ import pytest
 from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray, HealLinks, HoldPath
+from model.scenario.faults import CutLinks, HealLinks, HoldPath
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -20,7 +20,7 @@ from tests.sim.slow_links import delay_array
 
 def cut(world: CheckedWorld, *nodes: int) -> None:
     for node in nodes:
-        FaultInjector(world).inject(CutArray(f"HyperV-{node}"))
+        FaultInjector(world).inject(CutLinks(f"HyperV-{node}", ("array",)))
 
 
 def silence_owner_first(world: CheckedWorld) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.scenario.fault_fields import OWNER_OF
 from model.scenario.faults import KillProcess, RepairAll
+from model.scenario.targets import OWNER_OF
 from model.storage.location import Location
 from node.core.database.virtual_disks import VirtualDisks
 from sim.checkers.order_counts import CIRCUMSTANCES, ORDERS, count_name

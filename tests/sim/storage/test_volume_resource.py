@@ -9,7 +9,7 @@ from model.cluster.vocabulary import US_PER_S, NodeId, ResourceState, VolumeStat
 from model.history.facts import FactKind
 from model.links.table import LinkKind
 from model.scenario.actions import Submit
-from model.scenario.faults import CutBuses, CutPeers, HealLinks
+from model.scenario.faults import CutLinks, HealLinks
 from model.status import health
 from node.core.database.database import Volume
 from node.core.interface.effects import Reply
@@ -71,8 +71,8 @@ def fail(world: CheckedWorld) -> None:
 def test_vm_on_isolated_host_is_paused_critical_and_resumes(coordinator: str) -> None:
     schedule = [
         ScheduledAction(30 * US_PER_S, Submit(op.MoveCsv(NAME, coordinator))),
-        ScheduledAction(40 * US_PER_S, CutBuses("HyperV-3")),
-        ScheduledAction(40 * US_PER_S, CutPeers("HyperV-3")),
+        ScheduledAction(40 * US_PER_S, CutLinks("HyperV-3", ("bus",))),
+        ScheduledAction(40 * US_PER_S, CutLinks("HyperV-3", ("peers",))),
         ScheduledAction(190 * US_PER_S, HealLinks()),
     ]
     plan = Plan(nodes=3, vms=3, volumes=1, on_volumes=3, profile="ws2022", minutes=3.5)

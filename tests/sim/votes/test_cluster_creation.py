@@ -11,7 +11,7 @@ from model.cluster.definition import ClusterRecord
 from model.cluster.vocabulary import NodeId
 from model.history.facts import MEMBERSHIP_FACTS, FactKind
 from model.lab.lab_file import LabInvalid, parse
-from model.scenario.faults import HealLinks, PartitionNodes, StartAll
+from model.scenario.faults import HealLinks, PartitionNodes, StartProcess
 from node.core.database.database import Database
 from node.core.database.disks import Disks
 from node.core.quorum.force_quorum import refusal
@@ -100,7 +100,7 @@ def test_host_that_dies_at_any_step_leaves_one_cluster_after_a_repeat(hosts: int
         wait(world, 2)
         victim.kill()
         wait(world, 15)
-        FaultInjector(world).inject(StartAll())
+        FaultInjector(world).inject(StartProcess("all"))
         wait(world, 30)
         code = code_of(world, op.NewCluster("Two"))
         assert (awaited(world, first).code, code) != ("ok", "ok")

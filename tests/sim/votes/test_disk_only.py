@@ -8,8 +8,8 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.fault_fields import HOLDER
-from model.scenario.faults import CutArray, HealLinks, KillArray, PartitionNodes, StartArray, StartForced, StartProcess
+from model.scenario.faults import CutLinks, HealLinks, KillProcess, PartitionNodes, StartProcess
+from model.scenario.targets import HOLDER
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
@@ -60,11 +60,11 @@ def test_losing_the_disk_loses_quorum() -> None:
     """All nodes are up and connected, but no VM runs until the array returns."""
     world = disk_only(3)
     injector, began = FaultInjector(world), world.now
-    injector.inject(KillArray())
+    injector.inject(KillProcess("san"))
     wait(world, 60)
     assert {fact.node for fact in since(world, began, FactKind.QUORUM_LOST)} == {1, 2, 3}
     assert not any(machine.vms for machine in world.machines.values())
-    injector.inject(StartArray())
+    injector.inject(StartProcess("san"))
     wait(world, 90)
     assert set(owners(world)) == {"D1", "D2", "D3"}
     assert votes(world) == DISK_VOTE_ONLY
@@ -89,7 +89,7 @@ def test_partition_side_with_the_disk_survives_even_as_minority() -> None:
 def test_leader_without_disk_access_is_replaced() -> None:
     world = disk_only(3)
     injector, first = FaultInjector(world), leader(world).node
-    injector.inject(CutArray(HOLDER))
+    injector.inject(CutLinks(HOLDER, ("array",)))
     wait(world, 90)
     assert leader(world).node != first
     assert first not in {NodeId(owner) for owner in owners(world).values()}
@@ -134,11 +134,11 @@ def test_forced_quorum_returns_to_disk_only_when_disk_is_back() -> None:
     world = disk_only(3)
     injector = FaultInjector(world)
     for node in world.machines:
-        injector.inject(CutArray(f"HyperV-{node}"))
+        injector.inject(CutLinks(f"HyperV-{node}", ("array",)))
     wait(world, 60)
     for machine in world.machines.values():
         machine.kill()
-    injector.inject(StartForced("HyperV-1"))
+    injector.inject(StartProcess("HyperV-1", "force-quorum"))
     wait(world, 30)
     assert votes(world) == ({1}, False)
     injector.inject(HealLinks())
@@ -169,7 +169,7 @@ def test_disk_only_is_refused_when_disk_is_unreachable() -> None:
     world = lab(3, witness=True)
     injector, before = FaultInjector(world), votes(world)
     for node in world.machines:
-        injector.inject(CutArray(f"HyperV-{node}"))
+        injector.inject(CutLinks(f"HyperV-{node}", ("array",)))
     wait(world, 20)
     reply = send_request(world, ONLY)
     assert (reply.ok, reply.code) == (False, "refused")
@@ -198,9 +198,9 @@ def test_brief_array_outage_moves_no_vm() -> None:
     world = disk_only(3)
     injector, first, began = FaultInjector(world), leader(world), world.now
     first.deliver(ev.Requested(9, Request(op.SetNode("HyperV-1", 0))))
-    injector.inject(KillArray())
+    injector.inject(KillProcess("san"))
     wait(world, 0.2)
-    injector.inject(StartArray())
+    injector.inject(StartProcess("san"))
     wait(world, 60)
     assert since(world, began, FactKind.QUORUM_LOST) == []
     assert since(world, began, FactKind.GROUP_ASSIGNED) == []
@@ -213,7 +213,7 @@ def test_leader_hands_over_to_node_that_reaches_the_disk() -> None:
     world = disk_only(3)
     first, began = leader(world).node, world.now
     others = sorted(node for node in world.machines if node != first)
-    FaultInjector(world).inject(CutArray(f"HyperV-{others[0]}"))
+    FaultInjector(world).inject(CutLinks(f"HyperV-{others[0]}", ("array",)))
     wait(world, 30)
     assert send_request(world, op.Stop(str(first)), node=first).ok
     wait(world, 20)

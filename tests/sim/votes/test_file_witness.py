@@ -10,7 +10,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.links.table import LinkKind
 from model.scenario.actions import Submit
-from model.scenario.faults import KillProcess, KillWitness, StartWitness
+from model.scenario.faults import KillProcess, StartProcess
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.quorum.file_arbitration import TagRecord
@@ -90,9 +90,9 @@ def test_leader_waits_only_once_for_node_whose_replies_are_lost() -> None:
 def test_brief_share_outage_does_not_fail_witness() -> None:
     """A failed check (event 1562) is retried. The witness goes offline only if every retry fails."""
     world, injector = running(share_plan())
-    injector.inject(KillWitness())
+    injector.inject(KillProcess("witness"))
     world.run_for(4 * US_PER_S)
-    injector.inject(StartWitness())
+    injector.inject(StartProcess("witness"))
     world.run_for(60 * US_PER_S)
     assert count(world, FactKind.WITNESS_CHECK_FAILED) == 1
     assert count(world, FactKind.WITNESS_OFFLINE) == 0
@@ -104,9 +104,9 @@ def test_brief_share_outage_does_not_fail_witness() -> None:
 def test_failed_witness_is_retried_after_restart_interval() -> None:
     """WitnessRestartInterval is 15 minutes. Until then the witness has no vote."""
     world, injector = running(share_plan())
-    injector.inject(KillWitness())
+    injector.inject(KillProcess("witness"))
     world.run_for(30 * US_PER_S)
-    injector.inject(StartWitness())
+    injector.inject(StartProcess("witness"))
     began = world.now
     leader = injector.leader()
     assert leader is not None
@@ -141,9 +141,9 @@ def test_revoked_key_fails_cloud_witness() -> None:
 
 def test_failed_witness_is_retried_immediately_when_its_vote_is_needed() -> None:
     world, injector = running(share_plan(profile="ws2008r2"))
-    injector.inject(KillWitness())
+    injector.inject(KillProcess("witness"))
     world.run_for(30 * US_PER_S)
-    injector.inject(StartWitness())
+    injector.inject(StartProcess("witness"))
     world.run_for(60 * US_PER_S)
     began = world.now
     injector.inject(KillProcess("a follower"))

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import CutBuses, FreezeProcess, KillBus, KillProcess
+from model.scenario.faults import CutLinks, FreezeProcess, KillProcess
 from node.core.leader.planner import Planner
 from sim.faults.labs import Plan
 from sim.faults.run_seed import run_history
@@ -24,8 +24,8 @@ def buses_and_nodes(seed: int) -> list[ScheduledAction]:
     while (at_s := at_s + rng.expovariate(0.25)) < PLAN.minutes * 60:
         node = f"HyperV-{rng.randrange(1, 4)}"
         fault = rng.choice([
-            KillBus("A"), KillBus("B"), KillProcess(node),
-            FreezeProcess(node), CutBuses(node),
+            KillProcess("bus-A"), KillProcess("bus-B"), KillProcess(node),
+            FreezeProcess(node), CutLinks(node, ("bus",)),
         ])  # fmt: skip
         schedule.append(ScheduledAction(int(at_s * US_PER_S), fault, int(rng.uniform(0.1, 30) * US_PER_S)))
     return schedule

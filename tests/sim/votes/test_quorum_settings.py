@@ -10,7 +10,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray, CutWitness, HealLinks
+from model.scenario.faults import CutLinks, HealLinks
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
@@ -173,8 +173,7 @@ def test_leader_with_weight_zero_hands_witness_to_successor(kind: FileWitnessKin
     assert send_request(world, op.SetNode(str(first), 0)).ok
     assert votes(world) == ({int(successor)}, True)
     injector, cut = FaultInjector(world), world.now
-    cut_off = CutArray if kind is None else CutWitness
-    injector.inject(cut_off(f"HyperV-{successor}"))
+    injector.inject(CutLinks(f"HyperV-{successor}", ("array" if kind is None else "witness",)))
     while world.now < cut + 300 * US_PER_S:
         leads = injector.leader()
         if leads is not None and leads.node == first:

@@ -10,7 +10,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.links.table import LinkKind
-from model.scenario.faults import KillWitness, StartWitness
+from model.scenario.faults import KillProcess, StartProcess
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.node import NodeCore
@@ -112,10 +112,10 @@ def test_leader_waits_for_arbitration_when_it_needs_witness_again(profile: str) 
     injector = FaultInjector(world)
     world.start()
     world.run_for(60 * US_PER_S)
-    injector.inject(KillWitness())
+    injector.inject(KillProcess("witness"))
     next(machine for machine in world.machines.values() if machine.core.state.leads).kill()
     world.run_for(60 * US_PER_S)
-    injector.inject(StartWitness())
+    injector.inject(StartProcess("witness"))
     world.run_for(60 * US_PER_S)
     before = len(world.facts)
     next(m for m in world.machines.values() if m.alive and not m.core.state.leads).kill()

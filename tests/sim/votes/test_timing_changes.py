@@ -8,7 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray, PartitionNodes
+from model.scenario.faults import CutLinks, PartitionNodes
 from node.core.quorum.witness import HoldState
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
@@ -150,6 +150,6 @@ def test_running_vm_follows_changed_disk_timeouts() -> None:
     world = started(Plan(nodes=1, vms=1, witness=False, profile="ws2016"))
     change(world, guest_disk_timeout_ms=3000, scsi_timeout_ms=1000, storage_resiliency_period_ms=4000)
     (machine,) = world.machines.values()
-    FaultInjector(world).inject(CutArray(machine.name))
+    FaultInjector(world).inject(CutLinks(machine.name, ("array",)))
     wait(world, 20)
     assert not machine.vms

@@ -9,7 +9,7 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.actions import Submit
-from model.scenario.faults import KillProcess, StartAll
+from model.scenario.faults import KillProcess, StartProcess
 from node.core.leader.planner import Planner
 from node.core.quorum.lease import QuorumLease
 from sim.faults.injector import FaultInjector
@@ -28,7 +28,7 @@ def test_last_node_keeps_quorum_when_the_others_return_together() -> None:
         for machine in followers(world):
             faults.inject(KillProcess(machine.name))
             wait(world, 30)
-        faults.inject(StartAll())
+        faults.inject(StartProcess("all"))
         wait(world, 20)
         assert since(world, 0, FactKind.QUORUM_LOST) == []
         assert votes(world) == ({1, 2, 3}, False)

@@ -8,7 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import FactKind
-from model.scenario.faults import HealLinks, KillProcess, PartitionNodes, StartPrevented, StartProcess, WipeNode
+from model.scenario.faults import HealLinks, KillProcess, PartitionNodes, StartProcess, WipeNode
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
@@ -107,7 +107,7 @@ def test_node_with_prevented_quorum_does_not_block_election() -> None:
     injector = FaultInjector(world)
     for name in ("HyperV-2", "HyperV-1"):
         injector.inject(KillProcess(name))
-    injector.inject(StartPrevented("HyperV-2"))
+    injector.inject(StartProcess("HyperV-2", "prevent-quorum"))
     world.run_for(US_PER_S)
     injector.inject(StartProcess("HyperV-1"))
     world.run_for(60 * US_PER_S)

@@ -8,7 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import HoldPath, KillProcess, KillWitness, StartProcess, WipeNode
+from model.scenario.faults import HoldPath, KillProcess, StartProcess, WipeNode
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.leader.planner import Planner
@@ -69,7 +69,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
     """Once the witness has failed, its vote and the stopped node's are removed; the last node keeps quorum."""
     world = running(Plan(nodes=2, vms=0, file_witness=SHARE))
     began, stopped = world.now, followers(world)[0]
-    FaultInjector(world).inject(KillWitness())
+    FaultInjector(world).inject(KillProcess("witness"))
     wait(world, dead_for_s)
     reply = send_request(world, op.Stop(stopped.name), node=stopped.node, seconds=130)
     assert reply.ok
@@ -81,7 +81,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
 def test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader: bool) -> None:
     """The refusal is immediate, and names status 5925 and the remedy."""
     world = running(Plan(nodes=2, vms=2, file_witness=SHARE, properties=STATIC))
-    FaultInjector(world).inject(KillWitness())
+    FaultInjector(world).inject(KillProcess("witness"))
     wait(world, 60)
     began, node = world.now, (leader(world) if stop_leader else followers(world)[0]).node
     reply = send_request(world, op.Stop(str(node)), node=node, seconds=1)

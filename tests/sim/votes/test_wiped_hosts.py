@@ -9,7 +9,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.force_epochs import round_of
 from model.cluster.vocabulary import NodeId
 from model.scenario.actions import Action
-from model.scenario.faults import KillAll, KillArray, KillProcess, StartAll, StartForced, WipeNode
+from model.scenario.faults import KillProcess, StartProcess, WipeNode
 from model.status import health
 from node.core.founding import Founding
 from sim.checkers.catalogs import DiskVersion, versions_in
@@ -72,7 +72,7 @@ def test_new_cluster_of_wiped_hosts_gets_the_disks_and_checkpoints_only_when_the
 
 def test_new_log_outranks_a_force_epoch_of_which_only_the_labels_know() -> None:
     world = started(file_witness=FileWitnessKind.FILE_SHARE)
-    inject(world, KillAll(), StartForced("HyperV-3"))
+    inject(world, KillProcess("all"), StartProcess("HyperV-3", "force-quorum"))
     world.share.kill()
     inject(world, *loss_of_all_hosts(world.initial))
     unmeasured = FaultInjector(world).requests.once(world.machines[FOUNDER], op.NewCluster("Again"))
@@ -81,7 +81,9 @@ def test_new_log_outranks_a_force_epoch_of_which_only_the_labels_know() -> None:
     recover(world)
 
 
-@pytest.mark.parametrize(("fault", "remedy"), [(KillProcess("HyperV-3"), "HyperV-3"), (KillArray(), "the array")])
+@pytest.mark.parametrize(
+    ("fault", "remedy"), [(KillProcess("HyperV-3"), "HyperV-3"), (KillProcess("san"), "the array")]
+)
 def test_no_log_is_founded_while_a_host_or_the_array_is_down(fault: Action, remedy: str) -> None:
     world = started()
     inject(world, *loss_of_all_hosts(world.initial), fault)
@@ -92,7 +94,7 @@ def test_no_log_is_founded_while_a_host_or_the_array_is_down(fault: Action, reme
 
 def test_no_log_is_founded_while_a_host_has_a_database(monkeypatch: pytest.MonkeyPatch) -> None:
     world = started()
-    inject(world, KillAll(), WipeNode("HyperV-1"), WipeNode("HyperV-2"), StartAll())
+    inject(world, KillProcess("all"), WipeNode("HyperV-1"), WipeNode("HyperV-2"), StartProcess("all"))
     reply = awaited(world, submit(world, op.NewCluster("Again"), "HyperV-1"))
     assert "hvc start HyperV-3 --force-quorum" in reply.text
     monkeypatch.setattr(Founding, "_host_problem", lambda _: "")
@@ -112,7 +114,7 @@ def test_simultaneous_requests_make_one_cluster_even_if_the_founder_crashes(cras
             world.run_for(100)
         world.run_for(crash_after_us)
         inject(world, KillProcess("HyperV-1"))
-        inject(world, StartAll())
+        inject(world, StartProcess("all"))
     codes = [awaited(world, poll).code for poll in polls]
     codes.append(code_of(world, op.NewCluster("Last")))  # the others may have found a host down
     assert (codes.count("ok"), world.checker.counts["founded"]) == (1, 1)

@@ -9,7 +9,7 @@ from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
 from model.history.facts import FactKind
 from model.scenario.actions import Submit
-from model.scenario.faults import Fault, FreezeProcess, KillProcess, KillWitness, StartProcess, ThawProcess
+from model.scenario.faults import Fault, FreezeProcess, KillProcess, StartProcess, ThawProcess
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -64,7 +64,7 @@ def test_new_witness_keeps_quorum_when_leader_fails(first: str, target: str) -> 
     """Any kind of witness replaces any other, also a dead one, and then decides an election."""
     world = started(first)
     if first == "file-share":
-        inject(world, KillWitness(), seconds=0)
+        inject(world, KillProcess("witness"), seconds=0)
     replace_witness(world, target)
     assert votes(world) == ({1, 2}, True)
     failed = leader(world)
