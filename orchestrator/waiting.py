@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -16,6 +17,16 @@ from typing import Final
 INTERVAL_S: Final = 1.5
 """The time until the first message, and between checks for a new reason."""
 _REPORT: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("report", default=None)
+
+
+class RealClock:
+    """The `runs.clock.Clock` of a running lab."""
+
+    def now_s(self) -> float:
+        return time.monotonic()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
 
 
 @dataclass(slots=True)

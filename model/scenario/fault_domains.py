@@ -47,7 +47,7 @@ def find_domain(cluster: ClusterDefinition, target: str) -> Domain:
     """Return the site or rack with exactly this name. Raises Failure NOT_FOUND."""
     known = domains(cluster)
     if target not in known:
-        raise Failure(Exit.NOT_FOUND, f"there is no {target}", "see `hvc get fault-domain`")
+        raise Failure(Exit.NOT_FOUND, f"there is no {target}", "set `site` or `rack` on its nodes")
     return known[target]
 
 

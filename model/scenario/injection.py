@@ -11,13 +11,13 @@ from model.cluster.vocabulary import ResourceState
 from model.errors import Exit, Failure
 from model.scenario.actions import Submit
 from model.status.view import VolumeView
-from model.values import replace
 
-from .actions import Action, describe_action
-from .faults import Fault, PartitionNodes, RepairAll
-from .scenario import Expectation
-from .targets import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF
+from .actions import Action
+from .faults import PartitionNodes
+from .targets import A_FOLLOWER, HOLDER, LEADER, OWNER_OF
 
+ROLE_TIMEOUT_S: Final = 50
+"""How long a step waits for some node to have the role that it names, at a time scale of 1."""
 RETRIED_CODES: Final = frozenset({"no-path", "busy"})
 """The refusals after which a step with `retry` sends its operation again, as a new request."""
 
@@ -70,23 +70,6 @@ class NodeRoles:
         for name in action.side:  # a side has as many nodes as it lists, even if one node has two of the roles
             side.append(self.node(name, taken=side))
         return PartitionNodes(tuple(side))
-
-
-def no_effect_notes(number: int, action: Action, before: object, after: object) -> list[str]:
-    """Return a note if the fault of a step left the injectors' `fault_state` as it was.
-
-    An operation has a reply instead. `repair` is exempt because the requests that it sends take effect later.
-    """
-    if not isinstance(action, Fault) or isinstance(action, RepairAll) or before != after:
-        return []
-    return [f"step {number} changed nothing: {describe_action(action)}"]
-
-
-def with_other_side(expect: Expectation, other_side: Sequence[str]) -> Expectation:
-    """Replace "the other side" in an expectation with the nodes that the last partition did not name."""
-    if OTHER_SIDE not in expect.off:
-        return expect
-    return replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *other_side))
 
 
 def readmissions(

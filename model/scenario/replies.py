@@ -1,4 +1,4 @@
-"""Compares the replies to a scenario's requests with those that its steps expect. Both runners use this rule.
+"""Compares the replies to a scenario's requests with those that its steps expect.
 
 A step does not wait for its reply, so that a later fault can interrupt the request. A reply is checked as soon as it
 arrives, and the scenario ends only when every request has one. If a request is repeated, its last reply counts.

@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol, TypeVar
 from model import operations as op
 from model.cluster.vocabulary import DrainStatus, NodeId, NodeState, NodeStatus
 from model.errors import Failure
+from model.lab.lab import LAB_TIME_SCALE
 from model.scenario import guest_aims, targets
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import (
@@ -37,7 +38,7 @@ from model.scenario.faults import (
     StartProcess,
     ThawProcess,
 )
-from model.scenario.injection import NodeRoles, NoSuchRole, readmissions
+from model.scenario.injection import ROLE_TIMEOUT_S, NodeRoles, NoSuchRole, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.scenario.targets import LEADER, OWNER_OF, is_role
@@ -54,8 +55,6 @@ from .requests import StepRequests, reply_to
 from .undo_log import UndoLog
 
 RETRY_S: Final = 0.2
-ROLE_TIMEOUT_S: Final = 5.0
-"""How long a step that targets a node by its role, such as the leader, waits for some node to take that role."""
 
 _T = TypeVar("_T")
 
@@ -136,7 +135,7 @@ class LabFaultInjector:
 
     async def _with_roles(self, look_up: Callable[[NodeRoles], _T]) -> _T:
         loop = asyncio.get_running_loop()
-        end = loop.time() + ROLE_TIMEOUT_S
+        end = loop.time() + ROLE_TIMEOUT_S * max(LAB_TIME_SCALE, self._driver.definition.properties.time_scale)
         while True:
             try:
                 return look_up(_roles(await self._observer.poll_all()))
@@ -190,12 +189,19 @@ class LabFaultInjector:
             case PartitionNodes():
                 self.other_side = action.other_side(cluster)
                 await self._apply(action)
-            case CutLinks() if not any(rule.ends for rule in action.selected(cluster)):
-                pass  # a role may stand for the target itself, and a node has no link to itself
+            case CutLinks() if action.nodes():
+                await self._cut(action)
             case RepairAll():
                 await self.repair_all()
             case _:
                 await self._apply(action)
+
+    async def _cut(self, fault: CutLinks) -> None:
+        """Cut those of a node's links that exist. A role may stand for the node itself, which a command refuses."""
+        cuts = [replace(fault, links=(link,)) for link in fault.links]
+        links = tuple(cut.links[0] for cut in cuts if cut.selected(self._driver.definition)[0].ends)
+        if links:
+            await self._apply(replace(fault, links=links))
 
     async def _on_guests(self, fault: GuestFault) -> None:
         if isinstance(fault, PauseGuests):  # what an operator has paused is not resumed at the end

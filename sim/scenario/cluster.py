@@ -98,6 +98,7 @@ class OneCluster:
 
     def __init__(self, definition: ClusterDefinition, seed: int, every_us: int) -> None:
         self.hosts = SimulatedCluster(CheckedWorld(definition, seed, append_every_us=every_us))
+        self.clusters = [self.hosts]
 
     def start(self) -> None:
         """Start the lab and its liveness checkers."""
@@ -160,6 +161,7 @@ class TwoClusters:
         self._nested = NestedLab(hosts, guests, seed, every_us)
         self.hosts = SimulatedCluster(self._nested.hosts, self._nested.run_until)
         self.guests = SimulatedCluster(self._nested.guests, self._nested.run_until)
+        self.clusters = [self.hosts, self.guests]
         self._partitioned = self.hosts
 
     def start(self) -> None:

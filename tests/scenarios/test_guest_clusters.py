@@ -29,7 +29,7 @@ def test_scenario_with_guests_round_trips() -> None:
     ("step", "problem"),
     [
         ('do = "stop"\nname = "G1"', "`stop` does not apply to a guest cluster"),
-        ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "invalid value for side: 'HyperV-1'"),
+        ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "there is no node 'HyperV-1'; choose from: G1, G2"),
         ('do = "restore_checkpoint"\nvm = "G1"', "invalid value for vm: 'G1'"),
         ('do = "kill"\ntarget = "G3"', "invalid value for target: 'G3'"),
         ('do = "move"\nvm = "Orders"\nvia = "HyperV-1"', "invalid value for via: 'HyperV-1'"),

@@ -52,19 +52,19 @@ def test_a_lab_with_a_dead_node_is_not_healthy() -> None:
 def test_a_cluster_that_can_never_form_again_is_not_healthy() -> None:
     """Two of three system disks are lost. Every process runs, but there is no quorum."""
     wipes = do("wipe", "HyperV-1"), do("wipe", "HyperV-2")
-    outcome = play(do("kill_all"), *wipes, do("start_all"), HEALTHY, lab="nodes = 3, vms = 1, witness = false")
+    outcome = play(do("kill", "all"), *wipes, do("start", "all"), HEALTHY, lab="nodes = 3, vms = 1, witness = false")
     assert outcome.problem.startswith("step 5 was not seen within 120 s: no quorum;")
 
 
 @pytest.mark.parametrize(
     ("step", "reason"),
     [
-        (do("bus_kill", "A"), "bus-A is dead"),
-        (do("san_kill"), "san is dead"),
+        (do("kill", "bus-A"), "bus-A is dead"),
+        (do("kill", "san"), "san is dead"),
         (do("freeze", "HyperV-2"), "HyperV-2 is frozen"),
         (do("pause", "HyperV-2"), "HyperV-2 is paused"),
-        (do("corrupt_os", "D1"), "D1 has failed"),
-        (do("infect", "D1"), "D1 does not serve clients"),
+        (do("break_vm", "D1") + ', fault = "os-corruption"', "D1 has failed"),
+        (do("break_vm", "D1") + ', fault = "virus"', "D1 does not serve clients"),
     ],
 )
 def test_a_lasting_fault_keeps_the_lab_unhealthy(step: str, reason: str) -> None:
@@ -78,7 +78,7 @@ def test_a_guest_cluster_with_a_paused_node_is_not_healthy() -> None:
     assert ": G2 is paused; " in play(f"{do('pause', 'G2')}, wait_s = 5", HEALTHY, lab=lab).problem
 
 
-@pytest.mark.parametrize("start", [do("start", "HyperV-1"), do("start_all"), do("repair")])
+@pytest.mark.parametrize("start", [do("start", "HyperV-1"), do("start", "all"), do("repair")])
 @pytest.mark.parametrize("stop", ["stop", "shutdown"])
 @pytest.mark.parametrize("timed", [False, True], ids=["untimed", "timed"])
 def test_a_start_waits_for_a_stop_that_has_not_finished(stop: str, start: str, timed: bool) -> None:
@@ -111,10 +111,14 @@ def test_a_restore_waits_for_the_checkpoint_before_it() -> None:
 @pytest.mark.parametrize(
     ("before", "step", "reason"),
     [
-        (f"{do('offline', 'D1')}, wait_s = 30", do("hang_vm", "D1"), "VM D1 is not running on any node"),
+        (
+            f"{do('offline', 'D1')}, wait_s = 30",
+            do("break_vm", "D1") + ', fault = "hang"',
+            "VM D1 is not running on any node",
+        ),
         (do("kill", "HyperV-2"), do("crash_monitor", "HyperV-2"), "HyperV-2 is dead, so it has no resource monitor"),
-        (do("kill_all"), do("move", "D1"), "no node is currently 'leader'"),
-        (do("kill_all"), 'expect = { within_s = 1, not_on = ["HyperV-1"] }', "no node leads"),
+        (do("kill", "all"), do("move", "D1"), "no node is currently 'leader'"),
+        (do("kill", "all"), 'expect = { within_s = 1, not_on = ["HyperV-1"] }', "no node leads"),
     ],
 )
 def test_a_step_with_nothing_to_act_on_fails(before: str, step: str, reason: str) -> None:

@@ -109,7 +109,7 @@ def test_unusable_lab_file_is_a_problem_of_the_scenario(lab: Path) -> None:
     [
         ('do = "kill"\ntarget = "site:Londno"', "site:London"),
         ('do = "kill"\ntarget = "rack:R1"', "invalid value for target"),
-        ('do = "cut"\ntarget = "LON-1"', "invalid value for target"),
+        ('do = "cut"\ntarget = "LON-1"', "no link of LON-1 was named"),
         ('do = "freeze"\ntarget = "site:London"', "invalid value for target"),
         ('do = "kill"\ntarget = "site:London"\nside = ["site:Azure"]', "takes no side"),
         ('do = "cut"\ntarget = "rack:R2"\nlinks = ["site:Azure"]', "takes no links"),

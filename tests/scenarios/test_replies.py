@@ -61,7 +61,7 @@ def test_answered_is_not_met_while_a_request_is_in_progress() -> None:
 @pytest.mark.parametrize(
     ("step", "problem"),
     [
-        ('do = "kill_all", reply = "quorum"', "`kill_all` takes no reply"),
+        ('do = "repair", reply = "quorum"', "`repair` takes no reply"),
         ('do = "move", vm = "D1", reply = []', "reply is empty"),
         ('do = "move", vm = "D1", reply = ["any", "ok"]', "combines 'any'"),
         ('expect = { within_s = 1, healthy = true, migration = "live" }', "applies to the VMs in `online`"),

@@ -77,7 +77,7 @@ class Fault(ActionValue):
     """The base of all faults. A subclass that sets `NAME` is a fault."""
 
     CATEGORIES: ClassVar[Mapping[str, str]]
-    """What each `category` that is drawn does. By default there is one, `NAME`, with the first line of the docstring."""
+    """What each `category` that is drawn does. By default, that is `NAME` with the docstring's first line."""
     IS_REPAIR: ClassVar[bool] = False
     IS_WATCHED: ClassVar[bool] = False
     """True if it shows in the state of a process, a link or a VM. A run records any other fault as it injects it."""

@@ -54,7 +54,7 @@ class ProcessFault(TargetedFault):
         return True
 
     def parts(self, cluster: ClusterDefinition) -> tuple[ProcessFault, ...]:
-        """Return a fault for each process. A site has the witness if that is there, and the array if it is only there."""
+        """Return a fault for each process. `fault_domains` says when a site has the witness or the array."""
         nodes = [node.name for node in cluster.nodes]
         if self.target_kind is TargetKind.ALL_NODES and self.target not in nodes:
             return tuple(replace(self, target=name) for name in nodes)

@@ -16,13 +16,14 @@ from orchestrator.operate.done import OperationResult
 
 def has_several_processes(driver: Driver, name: str) -> bool:
     """Return True for a site or rack, and for "all" unless a node has that name."""
-    nodes = [node.name.lower() for node in driver.definition.nodes]
-    return is_domain(name) or (name == ALL_NODES and name not in nodes)
+    if name.lower() == ALL_NODES:
+        return all(node.name.lower() != ALL_NODES for node in driver.definition.nodes)
+    return is_domain(name)
 
 
 async def kill(driver: Driver, name: str) -> OperationResult:
     """Kill all processes of a site or rack, or all nodes, simultaneously."""
-    fault = KillProcess(domain_named(driver, name) if is_domain(name) else name)
+    fault = KillProcess(domain_named(driver, name) if is_domain(name) else ALL_NODES)
     undo = f"hvc start {shlex.quote(fault.target)}"
     names = await _processes(driver, fault)
     if not names:
@@ -33,7 +34,7 @@ async def kill(driver: Driver, name: str) -> OperationResult:
 
 async def start(driver: Driver, name: str) -> OperationResult:
     """Start the dead processes of a site or rack, or all dead nodes."""
-    fault = StartProcess(domain_named(driver, name) if is_domain(name) else name)
+    fault = StartProcess(domain_named(driver, name) if is_domain(name) else ALL_NODES)
     names = await _processes(driver, fault)
     if not names:
         raise Failure(Exit.REFUSED, f"no process in {fault.target} is dead", "see `hvc status`")

@@ -71,8 +71,8 @@ async def inject(
 
     Without an `observer`, one is opened only if the fault needs it, so that `hvc kill` acts at once.
 
-    `owner` is the node that runs the VM of a `BreakVm`, if that is known. With `advise`, a start first polls the lab, so that it can
-    tell the operator about a quarantine. `time_scale` multiplies the times of an impairment.
+    `owner` is the node that runs the VM of a `BreakVm`, if that is known. With `advise`, a start first polls the lab,
+    so that it can tell the operator about a quarantine. `time_scale` multiplies the times of an impairment.
     """
     fault.check()
     if isinstance(fault, GuestFault):

@@ -77,7 +77,7 @@ def test_ctrl_c_after_orchestrator_kill_removes_lab(tmp_path: Path) -> None:
     command = [sys.executable, "-c", program, "run", "-v", "--state", str(home), str(file)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as runner:
         assert runner.stderr is not None
-        assert runner.stderr.readline().strip() == "orchestrator_kill"
+        assert runner.stderr.readline().strip() == "kill orchestrator"
         (folder,) = home.iterdir()
         orchestrator = Path(f"/proc/{runner.pid}/task/{runner.pid}/children")
         end = time.monotonic() + 30

@@ -63,7 +63,7 @@ BAD = {
     "a fault without its target": (LAB + '[[step]]\ndo = "kill"\n', "target is missing"),
     "an unknown node": (LAB + '[[step]]\ndo = "kill"\ntarget = "HyperV-4"\n', "HyperV-4"),
     "an unknown VM": (LAB + '[[step]]\ndo = "kill"\ntarget = "owner of D9"\n', "owner of D9"),
-    "an unknown bus": (LAB + '[[step]]\ndo = "bus_kill"\ntarget = "C"\n', "one of A, B"),
+    "an unknown bus": (LAB + '[[step]]\ndo = "kill"\ntarget = "bus-C"\n', "'bus-B' or 'bus-A'"),
     "an unexpected target": (LAB + '[[step]]\ndo = "san_kill"\ntarget = "san"\n', "takes no target"),
     "a target without a fault": (LAB + '[[step]]\ntarget = "HyperV-1"\n', "add `do`"),
     "start by role": (
@@ -82,13 +82,16 @@ BAD = {
         LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\ndirection = "up"\n',
         "both, out, in",
     ),
-    "no amount": (LAB + '[[step]]\ndo = "san_crash"\n', "at_effect is missing; set it to an integer from 1 to 1000"),
-    "an amount out of range": (LAB + '[[step]]\ndo = "san_crash"\nat_effect = 0\n', "from 1 to 1000"),
+    "no amount": (
+        LAB + '[[step]]\ndo = "slow_off"\ntarget = "leader"\n',
+        "delay_s is missing; set it to a number from 0 to 60",
+    ),
+    "an amount out of range": (LAB + '[[step]]\ndo = "san_crash"\nat_effect = 1001\n', "from 0 to 1000"),
     "a link of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nlink = "A"\n', "takes no link"),
     "a wire of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nlink = "A"\n', "takes no link"),
     "an unknown path": (
         LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\nlink = "B"\n',
-        "link: 'B'; use one of A",
+        "there is no path 'B'; choose from: A",
     ),
     "an unknown via node": (LAB + '[[step]]\ndo = "move"\nvm = "D1"\nvia = "HyperV-9"\n', "invalid value for via"),
     "via on a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nvia = "leader"\n', "takes no via"),

@@ -12,9 +12,10 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.faults import injection
-from orchestrator.scenario import run
+from orchestrator.scenario import run, running_lab
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.lab import lab_for
+from runs.scenario.runner import ScenarioRunner
 from tests.scenarios import reply_cases
 from tests.scenarios.unmet_cases import CASES, SETUP, UNANSWERED, UNANSWERED_REASON, scenario_with
 
@@ -26,17 +27,18 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
     setup = parse("unmet", SETUP)
     options = launcher.StartOptions(tied=True)
     async with launcher.tied(lab_for(setup), LabDir(tmp_path / "lab"), options) as driver, Observer(driver) as observer:
-        await observer.until_healthy(run.HEALTHY_S)
-        runner = run.ScenarioRunner(setup, [ClusterUnderTest(driver, observer, launcher.silent)])
+        await observer.until_healthy(running_lab.HEALTHY_S)
+        running = running_lab.RunningScenarioLab([ClusterUnderTest(driver, observer, launcher.silent)])
+        runner = ScenarioRunner(setup, running)
         try:
             assert await runner.run_steps(0.0) == ""
-            monkeypatch.setattr(run, "SLACK_S", 0.0)
+            monkeypatch.setattr(running_lab, "SLACK_S", 0.0)
             for kind, case in CASES.items():
                 for hold in (False, True):
                     reason = await runner.step(scenario_with(case, hold=hold).steps[-1])
                     assert re.search(case.reason, reason), (kind, hold, reason)
         finally:
-            await runner.end()
+            await running.end()
 
         # The cluster still reports D2 as Online when its host has lost the clients' network.
         for node in driver.definition.nodes:
@@ -49,7 +51,7 @@ async def test_every_kind_of_expectation_fails_on_processes(tmp_path: Path, monk
 
 
 async def test_answered_fails_on_processes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "SLACK_S", 0.0)
+    monkeypatch.setattr(running_lab, "SLACK_S", 0.0)
     result = await run.run(parse("slow", UNANSWERED), tmp_path)
     assert result.broken.endswith(UNANSWERED_REASON)
 
@@ -57,10 +59,11 @@ async def test_answered_fails_on_processes(tmp_path: Path, monkeypatch: pytest.M
 async def test_reply_is_compared_with_the_step_on_processes(tmp_path: Path) -> None:
     lab, options = lab_for(reply_cases.CASES["refused"].scenario()), launcher.StartOptions(tied=True)
     async with launcher.tied(lab, LabDir(tmp_path / "lab"), options) as driver, Observer(driver) as observer:
-        await observer.until_healthy(run.HEALTHY_S)
+        await observer.until_healthy(running_lab.HEALTHY_S)
         for case in reply_cases.CASES.values():
-            runner = run.ScenarioRunner(case.scenario(), [ClusterUnderTest(driver, observer, launcher.silent)])
+            running = running_lab.RunningScenarioLab([ClusterUnderTest(driver, observer, launcher.silent)])
+            runner = ScenarioRunner(case.scenario(), running)
             try:
                 case.check(await runner.run_steps(0.0))
             finally:
-                await runner.end()
+                await running.end()

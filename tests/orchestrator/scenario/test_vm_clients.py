@@ -14,6 +14,8 @@ from orchestrator.operate.operations import perform
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.scenario import run
 from orchestrator.scenario.lab import lab_for
+from orchestrator.scenario.running_lab import HEALTHY_S, RunningScenarioLab
+from runs.scenario.runner import ScenarioRunner
 from tests.support.timing import TIME_SCALE
 
 pytestmark = pytest.mark.system
@@ -38,13 +40,13 @@ async def test_writes_that_an_added_vm_loses_are_reported_even_after_its_removal
         RunRecorder([cluster.observer], RecorderOptions("test", own_lab=True)) as recorder,
     ):
         observer = cluster.observer
-        await observer.until_healthy(run.HEALTHY_S)
+        await observer.until_healthy(HEALTHY_S)
         cluster.injector.requests.recorder = recorder
-        runner = run.ScenarioRunner(scenario, [cluster])
+        runner = ScenarioRunner(scenario, RunningScenarioLab([cluster]))
 
         async def written(client: str) -> None:
-            await observer.until(lambda _: client in recorder.probe.stats, "a client", run.HEALTHY_S)
-            assert await recorder.until_served(run.HEALTHY_S) == []
+            await observer.until(lambda _: client in recorder.probe.stats, "a client", HEALTHY_S)
+            assert await recorder.until_served(HEALTHY_S) == []
 
         assert await runner.step(add) == ""
         await perform(observer, op.TakeCheckpoint("Web", "early"))
@@ -52,7 +54,7 @@ async def test_writes_that_an_added_vm_loses_are_reported_even_after_its_removal
         await perform(observer, op.RestoreCheckpoint("Web", "early"))
         await written("Web")
         assert await runner.step(remove) == ""
-        await observer.until(lambda now: now.quorum and not now.group("Web"), "the removal", run.HEALTHY_S)
+        await observer.until(lambda now: now.quorum and not now.group("Web"), "the removal", HEALTHY_S)
         assert await runner.step(add) == ""
         await written("Web (2)")
         await recorder.finish()

@@ -1,0 +1,69 @@
+"""What the scenario runner needs of a lab. The simulator and a running lab both provide it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Protocol, TypeAlias
+
+from model.scenario.actions import Action
+from model.scenario.replies import PollReply
+from model.scenario.scenario import Expectation, Observation
+from model.status.health import LabState
+from runs.clock import Clock
+
+FindProblems: TypeAlias = Callable[[LabState], list[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """What became of a fault or operation.
+
+    Attributes:
+        changed: Whether a fault took effect. An operation has a `reply` instead.
+        other_side: The nodes that a partition did not name.
+    """
+
+    changed: bool
+    reply: PollReply
+    other_side: tuple[str, ...]
+
+
+class ShownWait(Protocol):
+    """A wait whose `reason` the user may see."""
+
+    reason: str
+
+
+class ScenarioLab(Protocol):
+    """A lab with its guest cluster, if it has one.
+
+    Attributes:
+        time_scale: The seconds on `clock` for each second of a scenario.
+        poll_s: How often an expectation is checked, on `clock`.
+    """
+
+    clock: Clock
+    time_scale: float
+    poll_s: float
+
+    async def inject(self, action: Action) -> Injection:
+        """Inject a fault or send an operation. Raises Failure, with NOT_FOUND if there is nothing to act on."""
+        ...
+
+    async def observe(self, expect: Expectation | None = None) -> Observation:
+        """Observe all clusters. Clients and logs are checked only if `expect` needs them."""
+        ...
+
+    async def slack_s(self, expect: Expectation) -> float:
+        """Return how much longer than the scenario says this lab may take to meet an expectation."""
+        ...
+
+    async def problem(self, find: FindProblems, *, wait: bool) -> str:
+        """Describe what `find` holds against a cluster, or return "". With `wait`, first let the lab recover."""
+        ...
+
+    def waiting_for(self, goal: str) -> AbstractContextManager[ShownWait]:
+        """Tell the user about a wait that takes real time."""
+        ...

@@ -1,0 +1,123 @@
+"""Plays the steps of a scenario. `model.scenario` decides whether an observation meets an expectation."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from model.cluster.vocabulary import US_PER_S
+from model.errors import Exit, Failure
+from model.lab.scenario_file import Scenario
+from model.scenario.actions import Action, describe_action
+from model.scenario.faults import BreakVm, Fault, RepairAll
+from model.scenario.replies import ExpectedReplies
+from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
+from model.scenario.targets import OTHER_SIDE
+from model.status import health
+from model.values import replace
+
+from .lab import ScenarioLab
+
+LAST_REPLIES_S: Final = 600
+"""How long a scenario waits for the replies that are missing after its last step, on the lab's clock."""
+
+
+class ScenarioRunner:
+    """Runs one scenario in one lab. `no_effect` has a note for each step whose fault changed nothing."""
+
+    def __init__(self, scenario: Scenario, lab: ScenarioLab) -> None:
+        self.no_effect: list[str] = []
+        self._scenario = scenario
+        self._lab = lab
+        self._remembered = Observation()
+        self._replies = ExpectedReplies()
+        self._other_side: tuple[str, ...] = ()
+        self._damaged_nodes: set[str] = set()
+
+    async def run_steps(self, started_s: float = 0.0) -> str:
+        """Run all steps, and return the first failure or "". Raises Failure if the lab cannot be reached.
+
+        `started_s` is when the lab started, on its clock.
+        """
+        if not self._scenario.timed:
+            self._remembered = await self._lab.observe()
+        for number, step in enumerate(self._scenario.steps, 1):
+            if step.at_us is not None:
+                await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
+            problem = await self.step(step, number)
+            if problem or self._replies.problem():
+                return self._replies.problem() or problem
+        end_us = self._now_us() + LAST_REPLIES_S * US_PER_S
+        while self._replies.unanswered() and not self._replies.problem() and self._now_us() < end_us:
+            await self._lab.clock.sleep(self._lab.poll_s)
+        return self._replies.problem(final=True)
+
+    async def step(self, step: ScenarioStep, number: int = 1) -> str:
+        """Perform one step, and return why it failed or "". Raises Failure as `run_steps` does."""
+        if step.remember:
+            self._remembered = await self._lab.observe()
+        if step.action is not None:
+            try:
+                await self._act(step.action, step, number)
+            except Failure as error:
+                if error.status is not Exit.NOT_FOUND:
+                    raise
+                return f"step {number}: {error.text}"
+        await self._sleep_until(self._now_us() + self._duration_us(step.wait_s))
+        if step.expect is None or not (missing := await self._unmet_in_time(step.expect, number)):
+            return ""
+        what = "did not hold" if step.expect.hold else f"was not seen within {step.expect.within_s:g} s"
+        return f"step {number} {what}: {missing}"
+
+    async def recover(self) -> str:
+        """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or ""."""
+        if not await self._lab.problem(self._repairable_problems, wait=False):
+            return ""
+        await self._lab.inject(RepairAll())
+        return await self._lab.problem(self._repairable_problems, wait=True)
+
+    def _repairable_problems(self, state: health.LabState) -> list[str]:
+        """Leave out guest nodes whose disks a step has damaged, and a file witness that waits for its next retry."""
+        found = health.problems(state)
+        if state.cluster.definition.file_witness is not None:
+            found = [problem for problem in found if problem != health.NO_WITNESS_VOTE]
+        return [problem.text for problem in found if problem.subject not in self._damaged_nodes]
+
+    async def _act(self, action: Action, step: ScenarioStep, number: int) -> None:
+        injection = await self._lab.inject(action)
+        self._replies.add(number, step, injection.reply)
+        self._other_side = injection.other_side or self._other_side
+        # The requests that `repair` sends take effect later.
+        if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
+            self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}")
+        nested = self._scenario.guests
+        if isinstance(action, BreakVm) and action.damages_disk and nested is not None:
+            self._damaged_nodes.update(node.name for node in nested.nodes if node.name == action.target)
+
+    async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
+        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
+        lab = self._lab
+        if OTHER_SIDE in expect.off:
+            expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
+        end_us = self._now_us() + self._duration_us(expect.within_s)
+        if not expect.hold:
+            end_us += round(await lab.slack_s(expect) * US_PER_S)
+        with lab.waiting_for(f"the expectation of step {number}") as wait:
+            while True:
+                unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
+                seen = replace(await lab.observe(expect), unanswered=unanswered)
+                wait.reason = unmet(expect, seen, self._remembered)
+                is_decided = bool(wait.reason) == expect.hold
+                if is_decided or self._now_us() >= end_us or self._replies.problem():
+                    return wait.reason
+                await self._sleep_until(min(end_us, self._now_us() + round(lab.poll_s * US_PER_S)))
+
+    # Times are whole microseconds, so that a simulated run does not depend on rounding.
+
+    def _now_us(self) -> int:
+        return round(self._lab.clock.now_s() * US_PER_S)
+
+    def _duration_us(self, scenario_s: float) -> int:
+        return int(scenario_s * self._lab.time_scale * US_PER_S)
+
+    async def _sleep_until(self, end_us: int) -> None:
+        await self._lab.clock.sleep(max(0, end_us - self._now_us()) / US_PER_S)

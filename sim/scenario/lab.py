@@ -1,0 +1,116 @@
+"""A simulated lab as the scenario runner uses it. Times are virtual seconds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from typing import Final
+
+from model.cluster.vocabulary import US_PER_S
+from model.errors import Exit, Failure
+from model.lab.scenario_file import Scenario
+from model.scenario.actions import Action
+from model.scenario.injection import ROLE_TIMEOUT_S
+from model.scenario.scenario import Expectation, Observation
+from model.status.health import summarize
+from model.values import replace
+from runs.clock import Clock
+from runs.scenario.lab import FindProblems, Injection, ShownWait
+from sim.checkers.lab_state import checked_state
+from sim.faults.injector import NoSuchTarget, NotElected
+from sim.faults.schedule import ScheduledAction
+
+from .cluster import simulated_lab, start_delay_s
+
+POLL_US: Final = US_PER_S // 4
+OPERATION_TIMEOUT_S: Final = 600
+"""How long a step waits for a stop or a step with `retry` to finish."""
+
+
+class SimulatedScenarioLab:
+    """Implements `ScenarioLab`, and is its own clock. `performed` has the actions so far, with their nodes' names.
+
+    Whatever lets time pass raises InvariantViolation if a checker finds one.
+    """
+
+    poll_s = POLL_US / US_PER_S
+
+    def __init__(self, scenario: Scenario, seed: int) -> None:
+        self.world = simulated_lab(
+            scenario.lab, seed, requests_every_s=scenario.requests_every_s, cluster_id=scenario.name
+        )
+        self.clock: Clock = self
+        self.time_scale = scenario.lab.properties.time_scale
+        self.performed: list[ScheduledAction] = []
+        self.reason = ""
+        self._scenario = scenario
+
+    def now_s(self) -> float:
+        return self.world.now / US_PER_S
+
+    async def sleep(self, seconds: float) -> None:
+        self.world.run_until(self.world.now + round(seconds * US_PER_S))
+
+    def settle(self) -> str:
+        """Wait until the lab is healthy, where an untimed scenario starts. Return why it is not, or ""."""
+        world = self.world
+        end_us = self._deadline(world.healthy_within_s + start_delay_s(self._scenario.lab))
+        self._while(lambda: "" if world.hosts.injector.quorum() else "no quorum", end_us)  # cheaper than health
+        if problems := self._while(lambda: "; ".join(world.problems()), end_us):
+            return f"not healthy at the start: {problems}"
+        world.run_until(self._deadline(3))
+        return ""
+
+    async def inject(self, action: Action) -> Injection:
+        """Inject an action. Before and after it, wait for what the injector of running labs waits for."""
+        world = self.world
+        self._wait_for_operations(action)
+        end_us = self._deadline(0 if self._scenario.timed else ROLE_TIMEOUT_S)
+        while True:
+            before = world.fault_state()
+            try:
+                self.performed.append(ScheduledAction(world.now, world.inject(action)))
+                break
+            except NoSuchTarget as error:
+                if not isinstance(error, NotElected) or world.now >= end_us:
+                    raise Failure(Exit.NOT_FOUND, str(error)) from None
+            world.run_until(world.now + POLL_US)
+        changed = world.fault_state() != before
+        self._wait_for_operations(None)
+        return Injection(changed, world.last_reply(action), world.other_side)
+
+    def _wait_for_operations(self, action: Action | None) -> None:
+        if self._scenario.timed:  # it must replay its history exactly
+            return
+        if awaited := self._while(lambda: self.world.waits_for(action), self._deadline(OPERATION_TIMEOUT_S)):
+            raise Failure(Exit.NOT_FOUND, f"timed out after {OPERATION_TIMEOUT_S} s waiting for {awaited}")
+
+    async def observe(self, expect: Expectation | None = None) -> Observation:
+        seen = self.world.observe(expect)
+        if expect is None or not expect.healthy:
+            return seen
+        return replace(seen, problems=tuple(self.world.problems()))
+
+    async def slack_s(self, expect: Expectation) -> float:
+        return 0.0
+
+    async def problem(self, find: FindProblems, *, wait: bool) -> str:
+        def describe() -> str:
+            found: list[str] = []
+            for cluster in self.world.clusters:
+                found += find(checked_state(cluster.world, self.world.run_until))
+            return summarize(found)
+
+        return self._while(describe, self._deadline(OPERATION_TIMEOUT_S if wait else 0))
+
+    def waiting_for(self, goal: str) -> AbstractContextManager[ShownWait]:
+        return nullcontext(self)  # nobody waits for virtual time
+
+    def _deadline(self, scenario_s: float) -> int:
+        return self.world.now + int(scenario_s * self.time_scale * US_PER_S)
+
+    def _while(self, obstacle: Callable[[], str], end_us: int) -> str:
+        """Run the lab until `obstacle` returns "" or the time is up, and return its last result."""
+        while (found := obstacle()) and self.world.now < end_us:
+            self.world.run_until(self.world.now + POLL_US)
+        return found
