@@ -9,7 +9,7 @@ leader, which decides it in `node.core.requests`. Everything else is derived fro
 - the scenario step, and the values that a campaign draws.
 
 `definition` describes the parts of an operation. Work outside the cluster, such as creating a LUN, is a step in
-`orchestrator.operate`. Faults are not operations; see `model.scenario.faults`.
+`preparation` or in `orchestrator.operate`. Faults are not operations; see `model.scenario.faults`.
 """
 
 from .checkpoints import *  # noqa: F403

@@ -18,6 +18,7 @@ from model.cluster.definition import (
     WitnessResource,
 )
 from model.cluster.properties import CHANGEABLE, FIXED, VALUE_NAMES, WINDOWS_NAMES
+from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
 from model.formats.suggestions import suggest
 
@@ -250,14 +251,18 @@ class SetQuorum(Operation):
             case _:
                 return ["--node-majority" if self.witness == "none" else "--configured-witness"]
 
+    def lun(self, current: ClusterDefinition) -> LunId | None:
+        """Return the LUN of a disk witness, or None for a new one."""
+        if self.disk is None:
+            return current.witness_lun
+        return None if self.disk == NEW_LUN else lun_number(self.disk)
+
     def resource(self, current: ClusterDefinition, initial: ClusterDefinition) -> WitnessResource | None:
         """Return the witness to use, or None if there is none. Raises Failure USAGE if the name is invalid."""
         if self.witness in ("none", "configured"):
             return None if self.witness == "none" else current.witness
-        if self.disk == NEW_LUN:
-            return None
         if self.witness.startswith("disk"):
-            return WitnessResource.of(current.witness_lun if self.disk is None else lun_number(self.disk), None, "")
+            return WitnessResource.of(self.lun(current), None, "")
         kind, path = FileWitnessKind(self.witness), initial.settings.share_path
         if not self.name:
             witnesses = (initial.witness,) if self.name == "" else (current.witness, initial.witness)

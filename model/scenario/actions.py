@@ -20,11 +20,13 @@ class Submit(Value):
     Attributes:
         via: The node that receives the request; see `receiver` for the default.
         retry: Repeat the request at other nodes until its result is known, and wait for that result.
+        skip_lun_check: Send it even if its LUN holds data that `hvc` refuses to overwrite, to test the nodes' guard.
     """
 
     operation: Operation
     via: str = ""
     retry: bool = False
+    skip_lun_check: bool = False
 
     @property
     def kind(self) -> type[Operation]:
@@ -100,7 +102,7 @@ KINDS: Final[dict[str, ActionKind]] = {name_of(kind): kind for kind in _ALL_KIND
 def keys_of(action: Action) -> dict[str, Any]:
     """Return the keys of a step in a scenario file, except those that have their default."""
     if isinstance(action, Submit):
-        sending = {"via": action.via, "retry": action.retry}
+        sending = {"via": action.via, "retry": action.retry, "skip_lun_check": action.skip_lun_check}
         return {"do": name_of(action.kind), **action.operation.values(), **{k: v for k, v in sending.items() if v}}
     return {"do": name_of(action.kind), **action.values()}
 

@@ -36,7 +36,7 @@ from .targets import A_FOLLOWER, BUS, HOLDER, OTHER_SIDE, OWNER_OF, RACK, ROLE_T
 MAX_STEPS: Final = 10_000
 _SECONDS: Final = (0, 1e7)
 _KINDS: Final = {name.replace("_", gap): kind for gap in "_- " for name, kind in KINDS.items()}
-_REQUEST_KEYS: Final = ("via", "retry", "reply")
+_REQUEST_KEYS: Final = ("via", "retry", "skip_lun_check", "reply")
 _FAULT_KEYS: Final = ("target", "direction", "side", "link")
 """Keys that many faults have. Where one does not belong, it gets a more exact error than an unknown key."""
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
@@ -67,6 +67,7 @@ STEP_KEYS: Final[Schema] = {
     "do": Key(str, choices=KINDS),
     "via": Key(str, ""),
     "retry": Key(bool, False),
+    "skip_lun_check": Key(bool, False),
     "reply": Key(str, (OK,), many=True, or_one=True),
     "expect": Key(dict, keys=_EXPECT_KEYS),
 }
@@ -320,7 +321,9 @@ def _read_operation(step: Table, kind: type[op.Operation]) -> Submit | None:
         elif field.required:
             step.error(None, f"{field.name} is missing", f"add it: {field.description}")
             is_valid = False
-    return Submit(kind(**values), step.get("via"), step.get("retry")) if is_valid else None
+    if not is_valid:
+        return None
+    return Submit(kind(**values), step.get("via"), step.get("retry"), step.get("skip_lun_check"))
 
 
 def _check_operation(step: Table, submit: Submit, names: LabNames) -> None:

@@ -7,14 +7,17 @@ and at last with its VM shut down. So a VM restarts only if the cluster insists 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from model import operations as op
 from model.changes.keys import LabKey
+from model.cluster.creation import unused_luns
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
+from model.operations.preparation import NOTHING_NEW, free_lun, needs_survey, prepare
 from model.status.configuration import ClusterConfiguration
 from model.status.lun_survey import LunSurvey
 from model.values import replace
@@ -35,6 +38,33 @@ class LeaderCopy(Protocol):
 def _identity(step: Step) -> tuple[LabKey, str, str]:
     """Return what keeps a step from being planned twice. A repeatable one is described differently the second time."""
     return step.key, "" if step.is_repeatable else step.text, repr(step.action)
+
+
+@dataclass(frozen=True, slots=True)
+class _PlannedLuns:
+    """The `LunProvider` of a rehearsal: the array as the accepted steps will leave it. It creates nothing."""
+
+    cluster: ClusterDefinition
+    lun_blocks: Mapping[int, int]
+    contents: Callable[[LunId, ClusterDefinition], Awaitable[LunSurvey | None]]
+    witness_blocks: int = 0
+
+    def sizes(self) -> Mapping[int, int]:
+        return self.lun_blocks
+
+    def addable(self) -> list[LunId]:
+        return unused_luns(self.cluster, self.lun_blocks)
+
+    async def survey(self, lun: LunId) -> LunSurvey:
+        return await self.contents(lun, self.cluster) or NOTHING_NEW
+
+    async def provide(self, lun: LunId | None, blocks: int) -> LunId:
+        if lun is not None:
+            return lun
+        return free_lun({*self.lun_blocks, *(disk.lun for _, disk in self.cluster.virtual_disks())})
+
+    async def provide_local(self, blocks: int, *, exact: bool) -> LunId:
+        return await self.provide(None, blocks)
 
 
 class Planning:
@@ -118,15 +148,16 @@ class Planning:
             self.sizes[action.lun] = action.blocks
         elif isinstance(action, op.Operation):
             try:
-                operation, reveals_disks = await self._measured(action, now.definition)
+                array = _PlannedLuns(now.definition, self.sizes, self._contents)
+                prepared = await prepare(action, now.definition, array)
             except Failure as error:
                 return error
-            refusal = await self._leader.perform([operation])
+            refusal = await self._leader.perform([prepared.operation])
             if refusal is not None and stops and step.vm in now.conditions:
-                refusal = await self._try_stopped(step, operation, now, refusal)
+                refusal = await self._try_stopped(step, prepared.operation, now, refusal)
             if refusal is not None:
                 return refusal
-            step = replace(step, reveals_disks=reveals_disks)
+            step = replace(step, reveals_disks=bool(prepared.found.disks))
             self._now = None
         self._taken.add(_identity(step))
         self.steps.append(step)
@@ -153,33 +184,15 @@ class Planning:
         self.steps.append(Step(step.key, f"shut down {vm}", shutdown, vm))
         return None
 
-    async def _measured(self, operation: op.Operation, cluster: ClusterDefinition) -> tuple[op.Operation, bool]:
-        """Prepare an operation as its step in `orchestrator.operate` will, and tell whether its LUN has disks.
-
-        Raises Failure if it would overwrite that LUN.
-        """
-        if isinstance(operation, op.SetQuorum):
-            lun = None if operation.disk is None else op.lun_number(operation.disk)
-            if lun is not None and (found := await self._contents(lun, cluster)) is not None:
-                op.require_no_overwrite(operation, lun, found, cluster)
-        if not isinstance(operation, op.LunOperation):
-            return operation, False
-        operation = op.measured(operation, cluster, self.sizes)
-        lun, _ = op.lun_wanted(operation, cluster) or (None, 0)
-        if lun is None or (found := await self._contents(lun, cluster)) is None:
-            return operation, False
-        op.require_no_overwrite(operation, lun, found, cluster)
-        return op.with_contents(operation, found), bool(found.disks)
-
     async def _contents(self, lun: LunId, cluster: ClusterDefinition) -> LunSurvey | None:
         """Return what a LUN will hold that the cluster does not know of, or None. Raises Failure."""
         first = self._first
         assert first is not None, "a phase has read the configuration"
-        if self._survey is None or lun not in self._existing or lun in cluster.former_witness_luns:
+        if self._survey is None or lun not in self._existing or not needs_survey(cluster, self.sizes, lun):
             return None
         keeps_files = first.volume_on(lun) is not None or any(
             role.resources and role.disk.lun == lun for role in first.groups
         )
-        if op.uses_lun(cluster, lun) or (op.uses_lun(first, lun) and not keeps_files):
-            return None  # the leader decides about a LUN that is in use, or that a VM has left
+        if op.uses_lun(first, lun) and not keeps_files:
+            return None  # the leader decides about a LUN that a VM has left
         return await self._survey(lun)

@@ -176,10 +176,10 @@ def _require_compatible(cluster: ClusterDefinition, vm: VmConfiguration) -> None
 
 async def _add_disk(observer: Observer, operation: op.AddVhd) -> str:
     """Create a detached disk, and return its path."""
-    operation.check()
     started = await layout.start_on_lun(observer, operation)
     if started.text is None:
         await started.request.result()
     cluster = (await observer.poll_all()).definition
-    _, disk = op.vhd_named(cluster, f"LUN {started.lun}" if operation.path == op.NEW_LUN else operation.path)
+    path = f"LUN {started.prepared.lun}" if operation.path == op.NEW_LUN else operation.path
+    _, disk = op.vhd_named(cluster, path)
     return identity.vhd_path(cluster, disk)

@@ -13,6 +13,7 @@ from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.errors import Exit, Failure
 from model.operations.definition import UNKNOWN_OUTCOME
+from model.operations.preparation import OperationToPrepare, PreparedOperation
 from model.scenario.actions import Submit
 from model.scenario.injection import RETRIED_CODES
 from model.scenario.replies import NO_REPLY, RequestReply
@@ -20,11 +21,10 @@ from model.scenario.scenario import OK
 from orchestrator.clients.probe import STALL_S
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
-from orchestrator.operate.cluster.lifetime import with_luns
-from orchestrator.operate.cluster.quorum import provide_witness
 from orchestrator.operate.faults import injection
 from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
 from orchestrator.operate.storage import checkpoints, luns
+from orchestrator.operate.storage.preparation import LabPreparation
 from orchestrator.operate.storage.vm_disk import find_vm
 from orchestrator.operate.vms.vm import state
 from orchestrator.recording.recorder import RunRecorder
@@ -60,9 +60,16 @@ class StepRequests:
 
     async def prepared(self, submit: Submit, at: NodeId | None) -> Awaitable[RequestReply]:
         """Do the lab's part of an operation, such as creating a LUN. Return the rest, which sends it to `at`."""
+        operation = submit.operation
         try:
-            submit.operation.check()
-            operation = await self._provide(submit.operation)
+            operation.check()
+            if isinstance(operation, OperationToPrepare):
+                snapshot = await self._observer.poll_all()
+                preparation = LabPreparation(self._observer, snapshot, min_blocks=LUN_BYTES // BLOCK_BYTES)
+                prepared = await preparation.run(operation, skip_lun_check=submit.skip_lun_check)
+                return self._send_prepared(prepared, at, retry=submit.retry)
+            if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline):
+                await self._read_back_before_stop(operation.name)
         except Failure as error:
             return asyncio.sleep(0, _reply_for(error))
         if isinstance(operation, op.Stop | op.Shutdown):
@@ -76,25 +83,12 @@ class StepRequests:
                 return self._restore(operation, checkpoint, records, at, retry=submit.retry)
         return self._send(operation, at, retry=submit.retry)
 
-    async def _provide(self, operation: op.Operation) -> op.Operation:
-        observer = self._observer
-        if isinstance(operation, op.SetQuorum):
-            return (await provide_witness(observer, operation))[0]
-        if isinstance(operation, op.NewCluster):
-            return await with_luns(observer, operation, await observer.poll_all())
-        if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline):
-            await self._read_back_before_stop(operation.name)
-        if not isinstance(operation, op.LunOperation):
-            return operation
-        snapshot = await observer.poll_all()
-        operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
-        wanted = op.lun_wanted(operation, snapshot.definition)
-        adds_lun = isinstance(operation, op.AddDisk | op.AddVolume)  # the nodes refuse to overwrite in any other case
-        if adds_lun and wanted is not None and wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
-            return op.with_contents(operation, await luns.survey(observer, snapshot, wanted[0]))
-        if wanted is None or wanted[0] in luns.sizes(snapshot):
-            return operation
-        return op.on_lun(operation, await luns.create(observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0]))
+    async def _send_prepared(self, prepared: PreparedOperation, at: NodeId | None, *, retry: bool) -> RequestReply:
+        reply = await self._send(prepared.operation, at, retry=retry)
+        if reply.code not in _MAY_HAVE_STARTED:
+            with suppress(Failure):  # the array is down
+                await luns.undo(self._observer, prepared)
+        return reply
 
     async def _read_back_before_stop(self, name: str) -> None:
         """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 from model import operations as op
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
-    MAX_LUNS,
     US_PER_S,
     LunId,
     NodeId,
@@ -63,6 +62,7 @@ from node.core.requests.dispatch import outcome_of
 from sim.checkers.time_limits import takeover_us
 
 from .lasting import lasting_faults
+from .preparation import ArrayUnavailable, prepared
 from .requests import SimulatedOperator
 
 if TYPE_CHECKING:
@@ -339,7 +339,9 @@ class FaultInjector:
             self._stop(receiver, operation)
             return
         try:
-            operation = self._prepared(operation)
+            operation = prepared(self._world, submit)
+        except ArrayUnavailable:
+            raise NoSuchTarget("the array cannot create a LUN now") from None
         except Failure as error:
             self.last_reply = partial(RequestReply, outcome_of(error).code, str(error))
             return
@@ -353,46 +355,6 @@ class FaultInjector:
                 LEADER
             )
         return (self.leader() or machines[0]) if submit.retry and name == LEADER else self.machine(name)
-
-    def _prepared(self, operation: op.Operation) -> op.Operation:
-        """Create the LUN that an operation needs, as the lab does. Raises Failure or NoSuchTarget."""
-        world, cluster = self._world, self._world.definition
-        if isinstance(operation, op.SetQuorum) and operation.witness.startswith("disk"):
-            operation.check()
-            witness = operation.resource(cluster, world.initial)
-            lun = self._lun(None if witness is None else witness.lun, world.witness_blocks)
-            if not op.uses_lun(cluster, lun) and lun not in cluster.former_witness_luns:
-                op.require_no_overwrite(operation, lun, world.array.media[lun].survey(), world.definition)
-            return replace(operation, disk=str(lun))
-        if isinstance(operation, op.NewCluster):
-            blocks = {str(lun): image.blocks for lun, image in world.array.images.items()}
-            with_data = (lun for lun, medium in world.array.media.items() if not medium.survey().may_become_witness)
-            return replace(
-                operation, lun_blocks=blocks, known_epoch=world.layout.epoch, luns_with_data=tuple(map(str, with_data))
-            )
-        if not isinstance(operation, op.LunOperation):
-            return operation
-        operation.check()
-        operation = op.measured(operation, cluster, {lun: image.blocks for lun, image in world.array.images.items()})
-        wanted = op.lun_wanted(operation, cluster)
-        if wanted is None:
-            return operation
-        if wanted[0] is None or wanted[0] not in world.array.images:
-            return op.on_lun(operation, self._lun(*wanted))
-        # Unlike `hvc`, a scenario does not refuse a LUN with data, so that the nodes' own guard is tested.
-        return op.with_contents(operation, world.array.media[wanted[0]].survey())
-
-    def _lun(self, lun: LunId | None, blocks: int) -> LunId:
-        """Return a LUN, which is created if the array lacks it. None stands for a new one. Raises NoSuchTarget."""
-        array = self._world.array
-        if lun is not None and lun in array.images:
-            return lun
-        if lun is None:
-            lun = next((LunId(number) for number in range(1, MAX_LUNS) if number not in array.images), None)
-        if lun is None or not array.alive or array.crash_in is not None:
-            raise NoSuchTarget("the array cannot create a LUN now")
-        array.create_lun(lun, blocks)
-        return lun
 
     def _stop(self, machine: Machine, operation: op.Stop | op.Shutdown) -> None:
         """Stop a node as `hvc stop` does. Without quorum there is nothing to move, so the process simply exits."""

@@ -138,9 +138,17 @@ def _ending_by_itself(scheduled: ScheduledAction) -> ScheduledAction:
     return ScheduledAction(scheduled.at_us, replace(fault, duration=duration))
 
 
+def _without_lun_check(scheduled: ScheduledAction) -> ScheduledAction:
+    """Let an operation reach the nodes even if it would overwrite data, so that a campaign tests their guard."""
+    action = scheduled.action
+    if not isinstance(action, Submit) or not isinstance(action.operation, op.LunOperation):
+        return scheduled
+    return ScheduledAction(scheduled.at_us, replace(action, skip_lun_check=True), scheduled.repair_after_us)
+
+
 def draw(plan: Plan, seed: int) -> tuple[ScheduledAction, ...]:
     """Generate the faults of a seed, in time order."""
-    return _Draw(plan, seed).all()
+    return tuple(map(_without_lun_check, _Draw(plan, seed).all()))
 
 
 class _Draw:

@@ -1,6 +1,6 @@
 """Requests with expected and unexpected replies, shared by the simulator and the real-process tests.
 
-No case changes the lab, so all of them can run in one.
+None of CASES changes the lab, so all of them can run in one.
 """
 
 from __future__ import annotations
@@ -45,3 +45,16 @@ CASES: Final = {
     ),
     "stop": ReplyCase('do = "stop", name = "HyperV-1"', "step 1: the request was refused with the code 'quorum'.*"),
 }
+
+OVERWRITES: Final = f"""
+why = "The lab refuses to put a VM on a LUN that holds a volume. Without that check, the nodes refuse."
+{LAB}
+step = [
+    {{ do = "add_volume", disk = "LUN 9", size = "16 MiB", retry = true }},
+    {{ do = "remove_volume", volume = "Volume1", retry = true }},
+    {{ do = "remove_disk", disk = "LUN 9", retry = true }},
+    {{ do = "add_vm", name = "New", storage = "LUN 9", retry = true, reply = "holds a shared volume" }},
+    {{ do = "add_vm", name = "New", storage = "LUN 9", retry = true, skip_lun_check = true, reply = "stays reserved" }},
+]
+"""
+"""A scenario that passes only if the lab checks a LUN as `hvc` does, unless a step says otherwise."""

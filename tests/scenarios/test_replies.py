@@ -14,7 +14,7 @@ from node.core.requests.requests import Requests
 from sim.scenario.run import run
 from tests.mutants.patching import Patch, applied, breaks
 from tests.scenarios.files import ALL, read
-from tests.scenarios.reply_cases import CASES, ReplyCase
+from tests.scenarios.reply_cases import CASES, OVERWRITES, ReplyCase
 from tests.scenarios.unmet_cases import UNANSWERED, UNANSWERED_REASON
 
 MUTANT_REASON = "this leader refuses everything"
@@ -46,6 +46,10 @@ def test_scenario_fails_if_the_leader_refuses_every_request(path: Path) -> None:
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_reply_is_compared_with_the_step_in_the_simulator(case: ReplyCase) -> None:
     case.check(run(case.scenario()).problem)
+
+
+def test_step_gets_the_refusal_of_hvc_unless_it_skips_the_lun_check() -> None:
+    assert run(parse("overwrites", OVERWRITES)).problem == ""
 
 
 def test_request_to_a_node_that_stays_frozen_counts_as_unanswered_at_the_end() -> None:

@@ -6,7 +6,6 @@ import contextlib
 
 from model import operations as op
 from model.cluster.core_groups import PENDING_STATES, WITNESS
-from model.cluster.vocabulary import LunId
 from model.errors import Failure, not_emulated
 from model.status import health
 from model.status.lun_survey import LunKind
@@ -18,6 +17,7 @@ from orchestrator.operate.nested.drivers import nested_drivers
 from orchestrator.operate.requests import START_S, send
 from orchestrator.operate.steps import Caller, run
 from orchestrator.operate.storage import local_luns, luns
+from orchestrator.operate.storage.preparation import LabPreparation
 
 from .nodes import restore_access
 
@@ -29,7 +29,8 @@ async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationRes
     if snapshot.definition.bare and not snapshot.is_wiped:
         with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
             snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
-    text = await send(observer, await with_luns(observer, operation, snapshot))
+    prepared = await LabPreparation(observer, snapshot).run(operation)
+    text = await send(observer, prepared.operation)
     result = await _settled(observer, text, f"{operation.name} to form")
     return replace(result, warnings=(*result.warnings, *await _find_local_disks(caller)))
 
@@ -45,16 +46,6 @@ async def _find_local_disks(caller: Caller) -> list[str]:
         except Failure as error:
             warnings.append(f"a disk of a host's drive was not found: {error.text}; run `hvc add disk {lun}`")
     return warnings
-
-
-async def with_luns(observer: Observer, operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:
-    """Return the operation with the LUNs that the cluster may take. Raises Failure if the array did not reply."""
-    if operation.no_storage:
-        return operation
-    sizes = luns.sizes(snapshot)
-    addable = [LunId(row.lun) for row in snapshot.addable_luns()]
-    with_data = [str(lun) for lun in addable if not (await luns.survey(observer, snapshot, lun)).may_become_witness]
-    return replace(operation, lun_blocks={str(lun): sizes[lun] for lun in addable}, luns_with_data=tuple(with_data))
 
 
 @run.register

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple
 
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
-from model.errors import Exit, Failure, not_emulated
+from model.errors import Exit, Failure
 from model.formats.wording import format_size, listed
-from model.status.lun_survey import LunKind, LunSurvey
+from model.operations.preparation import PreparedOperation
+from model.status.lun_survey import LunKind
 from model.status.unregistered import unregistered_vms
 from model.vms.registration import find_unregistered
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
@@ -23,67 +24,34 @@ from orchestrator.operate.steps import Caller, run
 from orchestrator.operate.vms.new_real_vm import prepare_machine, require_free_host_name
 
 from . import local_luns, luns
+from .preparation import LabPreparation, require_host_cluster
 
 ADDRESS_TIMEOUT_S: Final = 5.0
 """How long to wait for the switch to open a new VM's port. It polls the nodes every two seconds."""
-_NOTHING_NEW: Final = LunSurvey(LunKind.BLANK)
-
-
-def require_host_cluster(observer: Observer, what: str) -> None:
-    """Raise Failure in a guest cluster, whose nodes have only whole LUNs and cannot start QEMU."""
-    if observer.driver.hosts is not None:
-        raise not_emulated(f"{what} in a guest cluster", "use the cluster of the hosts")
 
 
 class StartedOperation(NamedTuple):
-    """A started operation, with its result if it has one already. `lun` is None if the leader chooses a volume."""
+    """A started operation, with its result if it has one already."""
 
     request: OutgoingRequest
     text: str | None
-    lun: LunId | None = None
-    blocks: int = 0
-    found: LunSurvey = _NOTHING_NEW
+    prepared: PreparedOperation
 
 
 async def start_on_lun(observer: Observer, operation: op.LunOperation, wait_s: float | None = None) -> StartedOperation:
     """Provide the LUN for an operation, and start it. Raises Failure."""
-    if isinstance(operation, op.AddVolume):
-        require_host_cluster(observer, "a shared volume")
-    if isinstance(operation, op.AddVm) and operation.image:
-        require_host_cluster(observer, "a VM with an image")
     snapshot = await observer.poll_all()
-    operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
-    wanted = op.lun_wanted(operation, snapshot.definition)
-    if wanted is None:
-        request = OutgoingRequest(observer, operation)
-        return StartedOperation(request, await request.started(wait_s))
-    if op.wants_local_lun(operation):
-        require_host_cluster(observer, "a virtual disk on a host's drive or a share")
-        return await _start_on_local_lun(observer, snapshot, operation, wanted[1], wait_s)
-    found = _NOTHING_NEW
-    if wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
-        found = await luns.survey(observer, snapshot, wanted[0])
-        op.require_no_overwrite(operation, wanted[0], found, snapshot.definition)
-    operation = op.with_contents(operation, found)
-    async with luns.provided(observer, snapshot, *wanted) as lun:
-        request = OutgoingRequest(observer, operation if wanted[0] is not None else op.on_lun(operation, lun))
-        blocks = luns.sizes(snapshot).get(lun, wanted[1])
-        return StartedOperation(request, await request.started(wait_s), lun, blocks, found)
-
-
-async def _start_on_local_lun(
-    observer: Observer, snapshot: Snapshot, operation: op.LunOperation, blocks: int, wait_s: float | None
-) -> StartedOperation:
-    is_move = not isinstance(operation, op.AddVhd)  # a disk that moves to a larger LUN would grow to fill it
-    async for lun in local_luns.candidates(observer, snapshot, blocks, exact=is_move):
-        request = OutgoingRequest(observer, op.on_lun(operation, lun))
+    taken: list[LunId] = []
+    while True:  # until the array has no local LUN left
+        prepared = await LabPreparation(observer, snapshot, taken=taken).run(operation)
+        request = OutgoingRequest(observer, prepared.operation)
         try:
-            return StartedOperation(request, await request.started(wait_s), lun, blocks)
+            async with luns.undone_if_refused(observer, prepared):
+                return StartedOperation(request, await request.started(wait_s), prepared)
         except Failure as error:
-            if not local_luns.is_taken(error, lun):
+            if prepared.lun is None or not prepared.is_local or not local_luns.is_taken(error, prepared.lun):
                 raise
-    text = "the array has no LUN left for a disk on a host's drive or a share"
-    raise Failure(Exit.REFUSED, text, "remove a VM with such a disk, or move one to a shared volume", code="no-space")
+            taken.append(prepared.lun)
 
 
 @run.register
@@ -107,7 +75,7 @@ async def _add_group(operation: op.AddGroup, caller: Caller) -> OperationResult:
     serves = any(role.name == operation.name and role.service for role in observer.driver.definition.groups)
     if operation.start and serves:
         text += await _address(observer, operation.name)
-    if started.found.kind is LunKind.ROLE:
+    if started.prepared.found.kind is LunKind.ROLE:
         text += "; the disk has the data of an earlier role"
     if operation.start:
         return OperationResult(text)
@@ -150,10 +118,11 @@ async def _address(observer: Observer, vm: str) -> str:
 @run.register
 async def _add_disk(operation: op.AddDisk | op.AddVolume, caller: Caller) -> OperationResult:
     started = await start_on_lun(caller.observer, operation)
-    lun = started.lun
-    found = started.found
+    lun = started.prepared.lun
+    found = started.prepared.found
     assert lun is not None, "the operation names its LUN"
-    text = f"{started.text or await started.request.result()} ({format_size(started.blocks * BLOCK_BYTES)})"
+    size = format_size(started.prepared.blocks * BLOCK_BYTES)
+    text = f"{started.text or await started.request.result()} ({size})"
     if found.disks or found.kind in (LunKind.ROLE, LunKind.OTHER):
         text += f"; it {found.describe()}"
     snapshot = await caller.observer.poll_all()

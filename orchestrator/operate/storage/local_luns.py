@@ -8,11 +8,11 @@ earlier users.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import Collection
 
 from model import operations as op
 from model.cluster.vocabulary import MAX_LUNS, LunId
-from model.errors import Failure
+from model.errors import Exit, Failure
 from model.status.lun_survey import LunKind
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -28,28 +28,27 @@ def unused(snapshot: Snapshot) -> list[LunId]:
     return sorted(found, key=lambda lun: (sizes[lun], lun), reverse=True)
 
 
-async def candidates(observer: Observer, snapshot: Snapshot, blocks: int, *, exact: bool) -> AsyncIterator[LunId]:
-    """Yield empty local LUNs of at least `blocks`, or of `exact`ly that size. Raises Failure.
-
-    The next one is needed if another operator has taken the previous one.
-    """
+async def provide(
+    observer: Observer, snapshot: Snapshot, blocks: int, *, exact: bool, taken: Collection[LunId]
+) -> LunId:
+    """Return an empty local LUN that is not `taken`, of at least `blocks` or of `exact`ly that size. Raises Failure."""
     sizes = luns.sizes(snapshot)
     for lun in unused(snapshot):
-        if exact and sizes[lun] > blocks:
+        if lun in taken or (exact and sizes[lun] > blocks):
             continue
         if (await luns.survey(observer, snapshot, lun)).kind in (LunKind.BLANK, LunKind.VACATED):
             await luns.grow(observer, lun, blocks)
-            yield lun
+            return lun
     for lun in map(LunId, range(MAX_LUNS - 1, 0, -1)):
-        if lun in sizes:
+        if lun in sizes or lun in taken:
             continue
         try:
-            await luns.create(observer, blocks, lun, local=True)
+            return await luns.create(observer, blocks, lun, local=True)
         except Failure:
-            if lun not in luns.sizes(await observer.poll()):
+            if lun not in luns.sizes(await observer.poll()):  # otherwise, another operator has just created it
                 raise
-            continue  # another operator has just created it
-        yield lun
+    text = "the array has no LUN left for a disk on a host's drive or a share"
+    raise Failure(Exit.REFUSED, text, "remove a VM with such a disk, or move one to a shared volume", code="no-space")
 
 
 def is_taken(error: Failure, lun: LunId) -> bool:

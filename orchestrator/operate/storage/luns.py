@@ -9,7 +9,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
-from model.operations import uses_lun
+from model.operations.preparation import PreparedOperation
 from model.status.lun_survey import LunSurvey
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import LOCAL_DISKS, Snapshot
@@ -80,30 +80,24 @@ async def survey(observer: Observer, snapshot: Snapshot, lun: LunId) -> LunSurve
         return await ArrayLun(path, lun).survey(sizes(snapshot)[lun])
 
 
-def needs_survey(snapshot: Snapshot, lun: LunId) -> bool:
-    """Return True if a LUN exists, and the cluster does not know what it holds."""
-    cluster = snapshot.definition
-    return lun in sizes(snapshot) and not uses_lun(cluster, lun) and lun not in cluster.former_witness_luns
-
-
 @contextlib.asynccontextmanager
-async def provided(observer: Observer, snapshot: Snapshot, lun: LunId | None, blocks: int) -> AsyncIterator[LunId]:
-    """Yield the LUN that `ensure` returns, for a request to the cluster. See `undo` for a refusal."""
-    lun = await ensure(observer, snapshot, lun, blocks)
-    try:
-        yield lun
-    except Failure as error:
-        await undo(observer, lun, error)
-        raise
-
-
-async def undo(observer: Observer, lun: LunId, error: Failure) -> None:
-    """Delete a new LUN if the cluster has definitely refused its request, unless another operator has asked for it.
+async def undone_if_refused(observer: Observer, prepared: PreparedOperation) -> AsyncIterator[None]:
+    """Call `undo` if the cluster definitely refuses the request that the block sends.
 
     The code "failed" is no refusal: the LUN has a new VM, which did not start.
     """
-    if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
-        await delete_new(observer, lun)
+    try:
+        yield
+    except Failure as error:
+        if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
+            await undo(observer, prepared)
+        raise
+
+
+async def undo(observer: Observer, prepared: PreparedOperation) -> None:
+    """Delete the LUN of a refused operation if it is new. A local LUN stays, to be used again."""
+    if prepared.lun is not None and not prepared.is_local:
+        await delete_new(observer, prepared.lun)
 
 
 async def delete_new(observer: Observer, lun: LunId) -> None:

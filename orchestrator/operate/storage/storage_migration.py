@@ -32,7 +32,8 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> OperationR
     before = 0 if (earlier := snapshot.storage_move(name)) is None else earlier.token
     started = await start_on_lun(observer, operation, wait_s)
     text = started.text or await started.request.result()
-    assert started.lun is not None, "a storage migration names its target"
+    target = started.prepared.lun
+    assert target is not None, "a storage migration names its target"
     if wait_s == 0:
         return OperationResult(text, "see its progress", f"hvc get vm {shlex.quote(name)} -o wide")
     shown = ("", 0)
@@ -45,7 +46,7 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> OperationR
             caller.progress(f"{name}: {move.stage}, {move.percent} %")
         if row is None or move is None or move.token <= before:
             return now.quorum and row is None
-        if move.lun != started.lun:  # another operator's: a later one, unless a lagging follower reports it
+        if move.lun != target:  # another operator's: a later one, unless a lagging follower reports it
             return now.has_leader
         unattended = move.stage == INTERRUPTED or (not row.desired_online and row.owner not in now.replies)
         return not move.state.active or row.state is GroupState.FAILED or unattended
@@ -53,7 +54,7 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> OperationR
     goal = f"the storage migration of {name}"
     snapshot = await observer.until(ended, goal, wait_s or MAX_WAIT_S, needs_quorum=True)
     await local_luns.withdraw(observer)
-    return _outcome(snapshot, name, started.lun)
+    return _outcome(snapshot, name, target)
 
 
 def _outcome(snapshot: Snapshot, vm: str, target: LunId) -> OperationResult:

@@ -14,6 +14,7 @@ from model.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.requests import send
 from orchestrator.operate.storage import luns
+from orchestrator.operate.storage.preparation import LabPreparation
 from tests.orchestrator.disks.layouts import LAB
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
@@ -76,8 +77,10 @@ async def test_lun_stays_if_its_request_fails_after_the_cluster_has_taken_it(tmp
     lab = Lab(Hvc(tmp_path), "GROWS", LAB)
 
     async def add_and_fail(observer: Observer) -> None:
-        async with luns.provided(observer, await observer.poll_all(), None, 2048) as lun:
-            await send(observer, op.AddVm("Web", f"LUN {lun}", start=False))
+        preparation = LabPreparation(observer, await observer.poll_all())
+        prepared = await preparation.run(op.AddVm("Web", op.NEW_LUN, "1 MiB", start=False))
+        async with luns.undone_if_refused(observer, prepared):
+            await send(observer, prepared.operation)
             raise Failure(Exit.REFUSED, "Web did not start", code="failed")
 
     try:

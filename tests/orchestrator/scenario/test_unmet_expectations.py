@@ -67,3 +67,8 @@ async def test_reply_is_compared_with_the_step_on_processes(tmp_path: Path) -> N
                 case.check(await runner.run_steps(0.0))
             finally:
                 await running.end()
+
+
+async def test_step_gets_the_refusal_of_hvc_unless_it_skips_the_lun_check(tmp_path: Path) -> None:
+    result = await run.run(parse("overwrites", reply_cases.OVERWRITES), tmp_path)
+    assert result.broken == ""

@@ -1,0 +1,143 @@
+"""What is done on the array before an operation is sent, because only the array knows its LUNs (decision 0036).
+
+`hvc`, a scenario in either world, a campaign and the plan of an edit all call `prepare`. Each brings its `LunProvider`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from typing import Final, NamedTuple, Protocol, TypeAlias
+
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import MAX_LUNS, LunId
+from model.errors import Exit, Failure
+from model.status.lun_survey import LunKind, LunSurvey
+from model.values import replace
+
+from . import luns
+from .cluster import NewCluster, SetQuorum
+from .definition import Operation
+from .vhds import AddVhd
+
+OperationToPrepare: TypeAlias = luns.LunOperation | SetQuorum | NewCluster
+"""The operations that `prepare` may change."""
+NOTHING_NEW: Final = LunSurvey(LunKind.BLANK)
+"""Stands for the contents of a LUN that is new, or about which the leader decides."""
+
+
+class LunProvider(Protocol):
+    """The array, as an operator reaches it. Every method may raise Failure."""
+
+    @property
+    def witness_blocks(self) -> int:
+        """The size of a new LUN for a witness."""
+
+    def sizes(self) -> Mapping[int, int]:
+        """Return the blocks of each LUN."""
+
+    def addable(self) -> Iterable[LunId]:
+        """Return the LUNs that a new cluster may take."""
+
+    async def survey(self, lun: LunId) -> LunSurvey:
+        """Return what an existing LUN holds."""
+
+    async def provide(self, lun: LunId | None, blocks: int) -> LunId:
+        """Return `lun`, after creating it with `blocks` if it is missing or None."""
+
+    async def provide_local(self, blocks: int, *, exact: bool) -> LunId:
+        """Return an empty LUN for a disk on a host's drive or a share, of at least or `exact`ly `blocks`."""
+
+
+class PreparedOperation(NamedTuple):
+    """An operation that can be sent, and the LUN that was provided for it.
+
+    Attributes:
+        lun: None if the operation needs none, or the leader chooses a volume.
+        blocks: The size of the LUN.
+        found: What the LUN holds that the cluster does not know of.
+        is_local: The LUN is for a disk on a host's drive or a share.
+    """
+
+    operation: Operation
+    lun: LunId | None = None
+    blocks: int = 0
+    found: LunSurvey = NOTHING_NEW
+    is_local: bool = False
+
+
+async def prepare(
+    operation: Operation, cluster: ClusterDefinition, array: LunProvider, *, skip_lun_check: bool = False
+) -> PreparedOperation:
+    """Measure, survey and create the LUNs that an operation needs, and return the operation with what was found.
+
+    Raises Failure if the operation is invalid or would overwrite data. With `skip_lun_check`, that data is left to the
+    nodes' own guard. They have none for a witness, so its LUN is always checked.
+    """
+    if isinstance(operation, NewCluster) and not operation.no_storage:
+        return PreparedOperation(await _with_addable_luns(operation, array))
+    if isinstance(operation, SetQuorum) and operation.witness.startswith("disk"):
+        return await _prepare_witness(operation, cluster, array)
+    if isinstance(operation, luns.LunOperation):
+        return await _prepare_disk(operation, cluster, array, skip_lun_check=skip_lun_check)
+    return PreparedOperation(operation)
+
+
+def needs_survey(cluster: ClusterDefinition, sizes: Mapping[int, int], lun: LunId) -> bool:
+    """Return True if a LUN exists, and the cluster does not know what it holds."""
+    return lun in sizes and not luns.uses_lun(cluster, lun) and lun not in cluster.former_witness_luns
+
+
+def free_lun(existing: Container[int]) -> LunId:
+    """Return the number that the array gives to a new LUN. Raises Failure if it has none left."""
+    for number in range(1, MAX_LUNS):
+        if number not in existing:
+            return LunId(number)
+    raise Failure(Exit.REFUSED, "the array has no LUN left", "see `hvc get lun`", code="no-space")
+
+
+async def _with_addable_luns(operation: NewCluster, array: LunProvider) -> NewCluster:
+    sizes = array.sizes()
+    lun_blocks = {}
+    with_data = []
+    for lun in array.addable():
+        lun_blocks[str(lun)] = sizes[lun]
+        if not (await array.survey(lun)).may_become_witness:
+            with_data.append(str(lun))
+    return replace(operation, lun_blocks=lun_blocks, luns_with_data=tuple(with_data))
+
+
+async def _prepare_witness(operation: SetQuorum, cluster: ClusterDefinition, array: LunProvider) -> PreparedOperation:
+    operation.check()
+    lun = operation.lun(cluster)
+    if lun is not None and lun == cluster.witness_lun:
+        return PreparedOperation(operation)
+    sizes = array.sizes()
+    if lun is not None and needs_survey(cluster, sizes, lun):
+        luns.require_no_overwrite(operation, lun, await array.survey(lun), cluster)
+    lun = await array.provide(lun, array.witness_blocks)
+    return PreparedOperation(replace(operation, disk=str(lun)), lun, sizes.get(lun, array.witness_blocks))
+
+
+async def _prepare_disk(
+    operation: luns.LunOperation, cluster: ClusterDefinition, array: LunProvider, *, skip_lun_check: bool
+) -> PreparedOperation:
+    operation.check()
+    sizes = array.sizes()
+    operation = luns.measured(operation, cluster, sizes)
+    wanted = luns.lun_wanted(operation, cluster)
+    if wanted is None:
+        return PreparedOperation(operation)
+    named, blocks = wanted
+    if luns.wants_local_lun(operation):
+        is_move = not isinstance(operation, AddVhd)  # a disk that moves to a larger LUN would grow to fill it
+        lun = await array.provide_local(blocks, exact=is_move)
+        return PreparedOperation(luns.on_lun(operation, lun), lun, blocks, is_local=True)
+    found = NOTHING_NEW
+    if named is not None and needs_survey(cluster, sizes, named):
+        found = await array.survey(named)
+        if not skip_lun_check:
+            luns.require_no_overwrite(operation, named, found, cluster)
+    lun = await array.provide(named, blocks)
+    if named is None:
+        operation = luns.on_lun(operation, lun)
+    return PreparedOperation(luns.with_contents(operation, found), lun, sizes.get(lun, blocks), found)
