@@ -57,7 +57,7 @@ class Roles:
                 reason = f"its disk could not be exported: {error.strerror}"
                 asyncio.get_running_loop().call_soon(self._reply_callback, effect.token, False, reason)
                 return
-            extra = (("address", self._placement.bind_host), ("disk", disk))
+            extra = (("address", self._placement.bind_host), ("disk", disk), ("group_key", effect.group_key))
             self._pending[effect.token] = effect.group, effect.fencing_token
         self.monitor.call(effect, extra)
 

@@ -131,6 +131,7 @@ class VmHost:
             group,
             core,
             self._placement,
+            group_key=start.group_key,
             program=program,
             previous=previous,
             qemu=qemu,

@@ -12,6 +12,7 @@ Translates requests into guest events, and replies and errors into JSON. The gue
                                    after_restore}], N from 1 (default 1), M up to 128 (default 128); fewer at the end
     GET HEALTH_PATH                {} once the guest has used its disk (`model.status.served`); errors as for /append
 
+A request whose GROUP_KEY_HEADER names another VM gets 421, and has no effect.
 A VM with a program also has the routes of `program_disks`.
 A real VM uses this service only for health checks. It refuses appends with 501, and describes no journal.
 
@@ -33,7 +34,7 @@ from typing import Final, TypeAlias
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
-from model.cluster.resources import HEALTH_PATH
+from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MISDIRECTED
 from model.links.impairment import SMALL_REQUEST_BYTES
 from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Record, RecordKind
@@ -87,11 +88,14 @@ class VmService:
         reachable: Callable[[], bool] = lambda: True,
         cross: Callable[[int, bool], Awaitable[bool]] | None = None,
         disks: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]] | None = None,
+        *,
+        group_key: str,
     ) -> None:
         """Create the service. While `reachable` returns False, each request's connection is dropped.
 
         `cross(size, outward)` waits while a message crosses the VM's network, and returns False if it is lost.
         """
+        self._group_key = group_key
         self._cross = cross
         self._reachable = reachable
         self._disks = disks
@@ -186,6 +190,8 @@ class VmService:
     async def _route(self, request: web.BaseRequest) -> web.StreamResponse:
         if origin.is_foreign(request.headers.get("Origin"), request.headers.get("Host")):
             return _closing(error_response(403, "origin", origin.REFUSAL))
+        if request.headers.get(GROUP_KEY_HEADER, self._group_key) != self._group_key:
+            return _closing(error_response(421, "misdirected", MISDIRECTED))
         match request.path, request.method:
             case "/", "GET":
                 return await self._handle_describe(request)

@@ -72,6 +72,7 @@ class VirtualMachine:
         core: VmCore,
         placement: VmEnvironment,
         *,
+        group_key: str = "",
         program: ProgramFile | None = None,
         previous: int = 0,
         qemu: QemuProgram | None = None,
@@ -115,7 +116,9 @@ class VirtualMachine:
         reachable = (lambda: True) if program is not None else (lambda: group not in host.unplugged)
         cross = None if program is not None or host.cross_network is None else partial(host.cross_network, group)
         sectors = None if program is None else ProgramDisks(core, self.disks, self.injected, self._unpaused).handle
-        self._service = VmService(self._describe, self._append, self._fetch, self._check, reachable, cross, sectors)
+        self._service = VmService(
+            self._describe, self._append, self._fetch, self._check, reachable, cross, sectors, group_key=group_key
+        )
         self.address: str | None = None
         self.check_address = ""
         self._disk_port = 0

@@ -12,6 +12,7 @@ from typing import Final
 
 import aiohttp
 
+from model.cluster.resources import GROUP_KEY_HEADER
 from orchestrator.driver.driver import Address
 from runs.verdict import records as rec
 from runs.verdict.gaps import ClientStats
@@ -80,13 +81,11 @@ class Probe:
             self.add(vm, JournalClient(str(address), EARLIER_RECORDS) if write else JournalReader(str(address)))
 
     async def __aenter__(self) -> Probe:
-        self._session = _session(aiohttp.TCPConnector(limit=0))
         self.resume()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.pause()
-        await self._session.close()
         if self._owns_history:
             self._history.close()
 
@@ -171,23 +170,24 @@ class Probe:
         return True
 
     async def _run(self, name: str, client: _Client, interval_s: float) -> None:
-        while client.task is asyncio.current_task():
-            due_s = time.monotonic() + interval_s
-            await self._request(name, client)
-            async with self._changed:
-                self._changed.notify_all()
-            await asyncio.sleep(max(0.0, due_s - time.monotonic()))
+        async with _session(client.service) as session:
+            while client.task is asyncio.current_task():
+                due_s = time.monotonic() + interval_s
+                await self._request(name, client, session)
+                async with self._changed:
+                    self._changed.notify_all()
+                await asyncio.sleep(max(0.0, due_s - time.monotonic()))
 
-    async def _request(self, name: str, client: _Client) -> None:
+    async def _request(self, name: str, client: _Client, session: aiohttp.ClientSession) -> None:
         service = client.service
         sent_s = time.monotonic()
         value = ""
         try:
-            if isinstance(service, WritingClient) and await self._may_write(name, client, service):
+            if isinstance(service, WritingClient) and await self._may_write(name, client, service, session):
                 value = f"{self._prefix}-{next(self._numbers)}"
-                sequence = await service.write(self._session, value)
+                sequence = await service.write(session, value)
             else:
-                sequence = await service.check(self._session)
+                sequence = await service.check(session)
         except NO_REPLY as error:
             client.wants_write = True  # a gap should end with a write
             self._record(rec.RequestEnded(name, sent_s, _outcome_of(error), value, error=error_text(error)))
@@ -199,11 +199,13 @@ class Probe:
                 client.budget.spend(sent_s)
             self._record(rec.RequestEnded(name, sent_s, rec.RequestOutcome.ACKNOWLEDGED, value, sequence))
 
-    async def _may_write(self, name: str, client: _Client, service: WritingClient) -> bool:
+    async def _may_write(
+        self, name: str, client: _Client, service: WritingClient, session: aiohttp.ClientSession
+    ) -> bool:
         urgent = client.wants_write
         client.wants_write = False
         if client.budget is None:
-            room = await service.room(self._session)
+            room = await service.room(session)
             client.budget = WriteBudget(time.monotonic(), room=room, share=self._disk_share, planned_s=self._planned_s)
         if client.budget.allows(time.monotonic(), urgent=urgent):
             return True
@@ -212,8 +214,10 @@ class Probe:
 
     async def describe(self, vm: str) -> dict[str, int | str] | None:
         """Return a built-in VM's description of itself (`GET /`), or None if the request fails."""
+        service = self._clients[vm].service
         try:
-            description: dict[str, int | str] = await self._clients[vm].service.get_json(self._session, "")
+            async with _session(service) as session:
+                description: dict[str, int | str] = await service.get_json(session, "")
         except NO_REPLY:
             return None
         return description
@@ -232,8 +236,8 @@ class Probe:
     async def _read_once(self, name: str, service: WritingClient) -> rec.ReadBackEnded:
         self._history.add(rec.ReadBackBegan(name))
         try:
-            # The clients' pooled connections may lead to a dead host.
-            async with _session(aiohttp.TCPConnector()) as session:
+            # The client's pooled connections may lead to a dead host.
+            async with _session(service) as session:
                 async for values in service.read(session, self._prefix):
                     self._history.add(rec.ValuesRead(name, values))
         except NO_REPLY as error:
@@ -250,10 +254,12 @@ class Probe:
         return compare_writes(self._history)[name]
 
 
-def _session(connector: aiohttp.TCPConnector) -> aiohttp.ClientSession:
+def _session(service: ServiceClient) -> aiohttp.ClientSession:
+    """Return a session whose requests only the client's own group accepts."""
+    headers = {GROUP_KEY_HEADER: service.group_key} if service.group_key else None
     # aiohttp rounds a timeout up to a whole second from `ceil_threshold` on, which would lengthen gaps.
     timeout = aiohttp.ClientTimeout(total=REQUEST_S, ceil_threshold=2 * REQUEST_S)
-    return aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False)
+    return aiohttp.ClientSession(headers=headers, timeout=timeout, trust_env=False)
 
 
 def _outcome_of(error: Exception) -> rec.RequestOutcome:

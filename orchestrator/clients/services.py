@@ -20,7 +20,7 @@ DESCRIPTION: Final = "?check=no"
 PAGE: Final = 128
 MAX_ROLE_VALUES: Final = 10_000
 """A role's values are read back in one reply, which must stay small."""
-_REFUSED_UNWRITTEN: Final = ("size", "busy", "full", "booting", "application")
+_REFUSED_UNWRITTEN: Final = ("size", "busy", "full", "booting", "application", "misdirected")
 _IPP: Final = {"Content-Type": "application/ipp"}
 _PRINT_JOB, _GET_JOBS = 0x0002, 0x000A
 _INTEGER, _NAME, _KEYWORD, _URI, _CHARSET, _LANGUAGE = 0x21, 0x42, 0x44, 0x45, 0x47, 0x48
@@ -68,13 +68,19 @@ async def _json_of(response: ClientResponse) -> Any:
 
 
 class ServiceClient:
-    """A client that only checks its service. `address` is HOST:PORT, and may change while the client runs."""
+    """A client that only checks its service.
+
+    Attributes:
+        address: HOST:PORT. It may change while the client runs, and another group may take it before that is noticed.
+        group_key: The `Role.key` of the only group that may serve the client, or "" for any.
+    """
 
     MIN_INTERVAL_S = 0.0
     kind = ClientKind.READER
 
     def __init__(self, address: str | None) -> None:
         self.address = address
+        self.group_key = ""
 
     @property
     def url(self) -> str:

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
-from model.cluster.resources import HEALTH_PATH
+from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH
 from model.status import served
 from model.status.cluster_view import ClusterView
 from model.status.view import RunView
@@ -73,19 +73,22 @@ class CheckError(NamedTuple):
     text: str
 
 
-async def request_errors(targets: Mapping[str, Address]) -> dict[str, str]:
+async def request_errors(targets: Mapping[str, Address], group_key: str = "") -> dict[str, str]:
     """Send the client check to each target, and return the texts of the errors by name."""
-    return {name: error.text for name, error in (await failed_requests(targets, HEALTH_PATH)).items()}
+    return {name: error.text for name, error in (await failed_requests(targets, HEALTH_PATH, group_key)).items()}
 
 
-async def failed_requests(targets: Mapping[str, Address], path: str) -> dict[str, CheckError]:
-    """Send a GET for `path` to each target, and return the errors by name. A good reply is empty JSON."""
+async def failed_requests(targets: Mapping[str, Address], path: str, group_key: str = "") -> dict[str, CheckError]:
+    """Send a GET for `path` to each target, and return the errors by name.
+
+    A good reply is empty JSON. With a `group_key`, only that group gives one.
+    """
     limit = asyncio.Semaphore(CONCURRENCY)
 
     async def check(address: Address) -> CheckError | None:
         try:
             async with limit, asyncio.timeout(served.CHECK_TIMEOUT_S):
-                status, body = await _get(address, path)
+                status, body = await _get(address, path, group_key)
         except TimeoutError:
             return CheckError(CheckStage.UNANSWERED, served.NO_REPLY)
         except (OSError, ValueError):
@@ -105,14 +108,15 @@ def _reason_in(body: bytes) -> str:
         return ""
 
 
-async def _get(address: Address, path: str) -> tuple[int, bytes]:
+async def _get(address: Address, path: str, group_key: str) -> tuple[int, bytes]:
     """Return the status and body of an HTTP/1.0 GET. Raises OSError, or ValueError if the reply is not HTTP.
 
     This avoids aiohttp, because importing it would slow down every `hvc status`.
     """
+    key_header = f"{GROUP_KEY_HEADER}: {group_key}\r\n" if group_key else ""
     reader, writer = await asyncio.open_connection(address.host, address.port)
     try:
-        writer.write(f"GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n".encode())
+        writer.write(f"GET {path} HTTP/1.0\r\nHost: {address}\r\n{key_header}\r\n".encode())
         try:
             reply = await reader.readexactly(MAX_REPLY_BYTES)
         except asyncio.IncompleteReadError as ended:

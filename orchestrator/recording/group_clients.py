@@ -38,7 +38,7 @@ class _NestedClient(ServiceClient):
         vm, addresses = self._locate()
         if vm not in addresses.vms:
             raise RequestRefused("it has no port on the switch")
-        errors = await request_errors({vm: addresses.vms[vm]})
+        errors = await request_errors({vm: addresses.vms[vm]}, self.group_key)
         if error := errors.get(vm) or await probe_error(addresses, vm):
             raise RequestRefused(error)
         return 0
@@ -132,8 +132,10 @@ class GroupClients:
             del self.groups[key]
         for key, role in roles.items():
             if key not in self.groups and self._needs_client(snapshot, role, is_first=is_first):
-                self.groups[key] = FollowedGroup(self._free_name(role.name), role, self._service(snapshot, role))
-                self._probe.add(self.groups[key].client, self.groups[key].service)
+                service = self._service(snapshot, role)
+                service.group_key = key
+                self.groups[key] = FollowedGroup(self._free_name(role.name), role, service)
+                self._probe.add(self.groups[key].client, service)
             if key in self.groups:
                 self.groups[key].role = role
                 self.groups[key].service.address = addresses.of(role.name)

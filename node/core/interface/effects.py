@@ -132,6 +132,7 @@ class StartVm(Value):
         memory: The fenced extent for a real VM's saved state, if its first disk is on a volume.
         restore: The restore of a checkpoint, which every disk must have committed before the guest starts.
         boots: If False, the instance has no guest and never comes online. It only works on the disks until StopVm.
+        group_key: The VM's `Role.key`, by which a client tells it from another VM of that name.
     """
 
     group: str
@@ -145,6 +146,7 @@ class StartVm(Value):
     memory: Extent | None = None
     restore: NewLeaves | None = None
     boots: bool = True
+    group_key: str = ""
 
 
 class UsePath(Value):
@@ -256,6 +258,7 @@ class CallResource(Value):
     group: str
     fencing_token: FencingToken
     resource: ResourceDefinition
+    group_key: str = ""
 
 
 class RestartMonitor(Value):

@@ -95,6 +95,7 @@ class ResourceControl:
         address_problem: AddressCheck,
     ) -> None:
         self.group = group.name
+        self.group_key = group.definition.key
         self._me: dict[str, FactValue] = {"group": group.name, "fencing_token": int(group.fencing_token)}
         self._disk = disk_name(group.definition.disk.lun)
         self._timing = timing

@@ -95,6 +95,7 @@ class Workloads:
                     memory=run.memory,
                     restore=run.restore,
                     boots=run.boots,
+                    group_key=run.assigned.definition.key,
                 )
             )
             return
@@ -220,7 +221,8 @@ class Workloads:
         fencing_token = self._controls[control.group][0]
         self._calls[self._token] = control.group, fencing_token, held.name
         assert held.call is not None, "set by the caller"
-        self._out.add(CallResource(self._token, held.call, control.group, fencing_token, held.definition))
+        call = CallResource(self._token, held.call, control.group, fencing_token, held.definition, control.group_key)
+        self._out.add(call)
         return self._token
 
     def _settle(self, now: Instant, name: str) -> None:

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 import apsw
 from cheroot import wsgi
 
-from model.cluster.resources import HEALTH_PATH, MAX_REQUEST_BYTES
+from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MAX_REQUEST_BYTES, MISDIRECTED
 from node.rhs.lun import DiskGone, LunDevice
 from node.rhs.types import CannotRun
 from runtime.process import origin
@@ -27,6 +27,7 @@ THREADS: Final = 4
 BACKLOG: Final = 64
 IDLE_S: Final = 5
 """Idle connections are closed after this time, because each occupies a thread."""
+_GROUP_KEY_VARIABLE: Final = "HTTP_" + GROUP_KEY_HEADER.upper().replace("-", "_")
 
 Environ: TypeAlias = dict[str, Any]
 StartResponse: TypeAlias = Callable[..., Any]
@@ -48,6 +49,7 @@ class HttpService(ABC):
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._disk = properties["disk"]
+        self._group_key = properties.get("group_key", "")
         self._address = properties.get("address", "127.0.0.1"), int(properties.get("port", "0"))
         self._lun: LunDevice | None = None
         self._store: SqliteStore | None = None
@@ -65,8 +67,9 @@ class HttpService(ABC):
         try:
             self._lun = LunDevice(self._disk)
             self._store = SqliteStore(LunFiles(self._lun), self.SCHEMA)
+            app = _guarded(self.app(self._store), self._lun, self._store, self._group_key)
             server = wsgi.Server(
-                self._address, _guarded(self.app(self._store), self._lun, self._store), THREADS, "hvcluster",
+                self._address, app, THREADS, "hvcluster",
                 timeout=IDLE_S, request_queue_size=BACKLOG, accepted_queue_size=BACKLOG, shutdown_timeout=1,
             )  # fmt: skip
             server.max_request_body_size = MAX_REQUEST_BYTES
@@ -113,12 +116,14 @@ class HttpService(ABC):
         return self.looks_alive() and self._store is not None and bool(self._store.execute("select 1"))
 
 
-def _guarded(app: App, lun: LunDevice, store: SqliteStore) -> App:
-    """Wrap `app` to check the origin, serve HEALTH_PATH and turn exceptions into error responses."""
+def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> App:
+    """Wrap `app` to check the origin and the group, serve HEALTH_PATH and turn exceptions into error responses."""
 
     def handle(environ: Environ, start: StartResponse) -> Iterable[bytes]:
         if origin.is_foreign(environ.get("HTTP_ORIGIN"), environ.get("HTTP_HOST")):
             return reply(start, {"reason": origin.REFUSAL}, "403 Forbidden")
+        if environ.get(_GROUP_KEY_VARIABLE, group_key) != group_key:
+            return reply(start, {"reason": MISDIRECTED}, "421 Misdirected Request")
         try:
             if lun.lost:
                 raise DiskGone(lun.lost)

@@ -252,3 +252,23 @@ async def test_service_refuses_a_foreign_origin(owner: Owner, kind: str) -> None
             assert response.status == 403
     finally:
         await in_thread(service.offline)
+
+
+@pytest.mark.parametrize("kind", SERVICES)
+async def test_service_takes_no_write_from_the_client_of_an_earlier_role(owner: Owner, kind: str) -> None:
+    await blank(owner)
+    service = TYPES[kind]({"disk": owner.address, "group_key": "Files/9"})
+    assert isinstance(service, HttpService)
+    await in_thread(service.online)
+    try:
+        async with Probe({}, 0.01) as probe:
+            for key in ("Files/1", "Files/9"):
+                client = ROLE_CLIENTS[kind](service.serves)
+                client.group_key = key
+                probe.add(key, client)
+            assert await probe.until_written("Files/9", 1, DEADLINE_S)
+            earlier = probe.stats["Files/1"]
+            assert await probe.until(lambda: earlier.failures > 0, DEADLINE_S)
+            assert earlier.successes == 0
+    finally:
+        await in_thread(service.offline)
