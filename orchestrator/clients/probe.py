@@ -133,7 +133,7 @@ class Probe:
     def _start(self, name: str) -> None:
         client = self._clients[name]
         interval_s = max(self.interval_s, client.service.MIN_INTERVAL_S)
-        self._record(rec.ClientStarted(name, client.service.kind, interval_s, self._stall_s))
+        self._record(rec.ClientStarted(name, client.service.kind, interval_s, self._stall_s, client.service.disk))
         client.task = asyncio.create_task(self._run(name, client, interval_s), name=f"client of {name}")
 
     async def _stop(self, names: Collection[str]) -> None:

@@ -73,6 +73,7 @@ class ServiceClient:
     Attributes:
         address: HOST:PORT. It may change while the client runs, and another group may take it before that is noticed.
         group_key: The `Role.key` of the only group that may serve the client, or "" for any.
+        disk: What identifies the group's disk in a history, or "".
     """
 
     MIN_INTERVAL_S = 0.0
@@ -81,6 +82,7 @@ class ServiceClient:
     def __init__(self, address: str | None) -> None:
         self.address = address
         self.group_key = ""
+        self.disk = ""
 
     @property
     def url(self) -> str:

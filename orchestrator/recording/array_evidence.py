@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Sequence
 
 from hvcluster.v1 import san_pb2
-from model.cluster.vocabulary import NO_NODE
+from model.cluster.vocabulary import NO_NODE, LunId
 from model.errors import Exit, Failure
-from model.history.invariants import TAKES, WRITES, HeldExtent, array_layout
+from model.history.invariants import TAKES, WRITES, ArrayLayout, HeldExtent, array_layout
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
 from orchestrator.observe.observer import READ_S, Observer
@@ -32,6 +32,9 @@ class ArrayEvidence:
         self._held: list[HeldExtent] = []
         self._start_error = ""
         self._error = ""
+        self._latest_layouts: dict[LunId, ArrayLayout] = {}
+        """The latest layout that had each LUN, until the LUN's release is recorded."""
+        self._follow_layouts()
 
     async def skip_earlier(self) -> None:
         """Start at the journal's present end. The claims that are in force now take the place of its earlier rows."""
@@ -56,12 +59,26 @@ class ArrayEvidence:
             return
         try:
             async with self._reading:
+                released = self._follow_layouts()
                 async for rows in self._observers[rec.HOSTS].journal_chunks(self._next):
                     self._record(rows)
+                for lun in released:  # only now does the history have all its commands
+                    self._history.add(rec.LunReleased(lun, self._latest_layouts.pop(lun)))
         except Failure as error:
             self._error = error.text
         else:
             self._error = ""
+
+    def _layouts(self) -> tuple[ArrayLayout, ...]:
+        return tuple(array_layout(observer.driver.definition, self._held) for observer in self._observers)
+
+    def _follow_layouts(self) -> list[LunId]:
+        """Remember where the disks and volumes are, and return the LUNs that they have left."""
+        in_use: dict[LunId, ArrayLayout] = {}
+        for layout in self._layouts():
+            in_use |= dict.fromkeys((*layout.group_luns, *layout.volumes), layout)
+        self._latest_layouts |= in_use
+        return [lun for lun in self._latest_layouts if lun not in in_use]
 
     def _record(self, rows: Sequence[san_pb2.SanJournalRow]) -> None:
         commands = tuple(row for row in array_status.executed(rows) if row.command in (*WRITES, *TAKES))
@@ -72,8 +89,7 @@ class ArrayEvidence:
     async def finish(self) -> None:
         """Record the last rows, and where the clusters' disks are."""
         await self.catch_up()
-        layouts = tuple(array_layout(observer.driver.definition, self._held) for observer in self._observers)
-        self._history.add(rec.ArrayJournalRead(layouts, self._start_error or self._error))
+        self._history.add(rec.ArrayJournalRead(self._layouts(), self._start_error or self._error))
 
 
 async def _held_extents(observer: Observer, snapshot: Snapshot) -> list[HeldExtent]:

@@ -70,6 +70,11 @@ def _share_of_volume(snapshot: Snapshot, role: Role) -> int | None:
     return None if volume is None else volume.space.free // neighbours
 
 
+def _disk_identity(role: Role) -> str:
+    """Return what stays the same when another group takes the disk. A role's disk gets a new id, but never moves."""
+    return f"LUN {role.disk.lun}" if role.resources else f"virtual disk {role.disk.id}"
+
+
 @dataclass(frozen=True, slots=True)
 class ClientChoice:
     """Which groups get a client (None for all), and what the clients of built-in VMs do.
@@ -134,6 +139,7 @@ class GroupClients:
             if key not in self.groups and self._needs_client(snapshot, role, is_first=is_first):
                 service = self._service(snapshot, role)
                 service.group_key = key
+                service.disk = _disk_identity(role)
                 self.groups[key] = FollowedGroup(self._free_name(role.name), role, service)
                 self._probe.add(self.groups[key].client, service)
             if key in self.groups:

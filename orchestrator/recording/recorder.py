@@ -350,7 +350,7 @@ class RunRecorder:
         await self.probe.pause()
         self.history.add(rec.RunEnded(interrupted))
         if retired := self.timeline.retired_clients():
-            self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it, if served then")
+            self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it")
         limit = asyncio.Semaphore(PARALLEL_READ_BACKS)
 
         async def read_back(client: str) -> None:

@@ -95,12 +95,17 @@ class StepRequests:
         if self.recorder is None:
             return
         await self.recorder.poll()  # the group may just have started
-        if (group := self.recorder.group(name)) is not None:
-            self.recorder.history.add(StopPlanned(group.client))
-            if self.recorder.probe.stats[group.client].is_served_since(
-                time.monotonic() - STALL_S - self.recorder.probe.interval_s
-            ):
-                await self.recorder.probe.read_back(group.client)
+        group = self.recorder.group(name)
+        if group is None:
+            return
+        self.recorder.history.add(StopPlanned(group.client))
+        probe = self.recorder.probe
+        stats = probe.stats[group.client]
+        patience_s = STALL_S + probe.interval_s
+        # The reply to a new client's first write may be on its way.
+        await probe.until(lambda: stats.successes + stats.failures > 0, patience_s)
+        if stats.is_served_since(time.monotonic() - patience_s):
+            await probe.read_back(group.client)
 
     async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
         if not retry:

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from model.cluster.vocabulary import LunId
 from model.history.invariants import ArrayLayout, ExecutedCommand
 from model.history.recorded import RecordedFact
 from model.scenario.criteria import Criteria
@@ -103,12 +104,16 @@ class ClientKind(Enum):
 
 
 class ClientStarted(_Record):
-    """A client starts or resumes. A request that takes `stall_s` counts as a gap even if it succeeds."""
+    """A client starts or resumes. A request that takes `stall_s` counts as a gap even if it succeeds.
+
+    `disk` identifies the disk that has its values, which may outlive its group. It is "" before format 18.
+    """
 
     client: str
     kind: ClientKind
     interval_s: float
     stall_s: float | None = None
+    disk: str = ""
 
 
 class ClientStopped(_Record):
@@ -361,6 +366,13 @@ class ArrayJournalRead(_Record):
     error: str = ""
 
 
+class LunReleased(_Record):
+    """A LUN is no longer a group's disk or a shared volume. Its commands so far are judged by the former `layout`."""
+
+    lun: LunId
+    layout: ArrayLayout
+
+
 HistoryRecord: TypeAlias = (
     RunBegan
     | RunEnded
@@ -394,4 +406,5 @@ HistoryRecord: TypeAlias = (
     | GroupExplained
     | CommandsExecuted
     | ArrayJournalRead
+    | LunReleased
 )

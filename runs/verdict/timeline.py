@@ -68,7 +68,7 @@ class RunTimeline:
         self.clients: dict[str, ClientStats] = {}
         self.started_s: dict[str, float] = {}
         self.removed: set[str] = set()
-        self._planned_stops: set[str] = set()
+        self.planned_stops_s: dict[str, float] = {}
         self.faults: dict[int, FaultPeriod] = {}
         self.planned_faults = 0
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
@@ -106,7 +106,7 @@ class RunTimeline:
                 for cluster in self.clusters.values():
                     cluster.removed(record.client, record.at_s)
             case rec.StopPlanned():
-                self._planned_stops.add(record.client)
+                self.planned_stops_s[record.client] = record.at_s
             case rec.ClusterObserved():
                 survivable = any(fault.began.survivable for fault in self.active_faults())
                 must_keep_quorum = survivable and record.cluster == rec.HOSTS
@@ -254,7 +254,7 @@ class RunTimeline:
 
     def retired_clients(self) -> set[str]:
         """Return the clients whose groups the run itself has removed, or left offline."""
-        return self._planned_stops - {stats.vm for stats in self.expected_clients()}
+        return self.planned_stops_s.keys() - {stats.vm for stats in self.expected_clients()}
 
     def unserved_since(self, since_s: float) -> list[str]:
         """Return the expected clients whose latest request failed, or that have had no reply since a time."""

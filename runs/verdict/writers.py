@@ -17,15 +17,22 @@ ONE_WRITER: Final = "hosts: never two writers"
 
 
 class _ExecutedCommands:
-    """The array's commands in a history. Like the history, they can be iterated several times."""
+    """The array's commands in a history, or only those to a LUN before it was `released`.
 
-    def __init__(self, history: Iterable[rec.HistoryRecord]) -> None:
+    Like the history, they can be iterated several times.
+    """
+
+    def __init__(self, history: Iterable[rec.HistoryRecord], released: rec.LunReleased | None = None) -> None:
         self._history = history
+        self._released = released
 
     def __iter__(self) -> Iterator[invariants.ExecutedCommand]:
+        released = self._released
         for record in self._history:
+            if record == released:
+                return
             if isinstance(record, rec.CommandsExecuted):
-                yield from record.commands
+                yield from (row for row in record.commands if released is None or row.lun == released.lun)
 
 
 def _facts(history: Iterable[rec.HistoryRecord], cluster: int) -> Iterator[RecordedFact]:
@@ -38,6 +45,7 @@ def check_writers(history: Iterable[rec.HistoryRecord]) -> CheckResult:
     rejected = 0
     missed = 0
     has_written = False
+    releases: dict[int, rec.LunReleased] = {}
     journal = rec.ArrayJournalRead((), "the array's journal was not read")
     for record in history:
         if isinstance(record, rec.CommandsExecuted):
@@ -46,14 +54,18 @@ def check_writers(history: Iterable[rec.HistoryRecord]) -> CheckResult:
             missed += record.missed
         elif isinstance(record, rec.ArrayJournalRead):
             journal = record
+        elif isinstance(record, rec.LunReleased):
+            releases[record.lun] = record
         elif isinstance(record, rec.RequestEnded) and record.value:
             has_written |= record.outcome is rec.RequestOutcome.ACKNOWLEDGED
-    commands = _ExecutedCommands(history)
+    to_check = [(_ExecutedCommands(history), layout) for layout in journal.layouts]
+    to_check += [(_ExecutedCommands(history, released), released.layout) for released in releases.values()]
     violations: list[str] = []
-    for cluster, layout in enumerate(journal.layouts):
+    for commands, layout in to_check:
         violations += invariants.one_writer(commands, layout.group_luns)
         if not missed:  # a missing claim would make the next write look wrong
             violations += invariants.one_writer_per_extent(commands, layout)
+    for cluster in range(len(journal.layouts)):
         violations += invariants.one_leader_per_term(_facts(history, cluster))
         violations += invariants.one_owner_per_fencing_token(_facts(history, cluster))
     if violations:

@@ -29,6 +29,7 @@ _SCHEMA: Final = """
     create table written (client, value, sequence, at_s, acknowledged);
     create table stored (client, value, sequence);
     create table removed (client);
+    create table disks (client, disk);
     create index written_values on written (client, value);
     create index stored_values on stored (client, value);
 """
@@ -41,9 +42,11 @@ _OVERWRITTEN: Final = f"select count(*) - count(distinct sequence) {_DUE} and se
 _STORED_TWICE: Final = "select value from stored where client = :client group by value having count(*) > 1"
 _NEVER_WRITTEN: Final = """
     select value from stored where client = :client except select value from written
-    where client = :client or client in (select client from removed)
+    where client = :client or client in (
+        select client from removed join disks using (client)
+        where disk in (select disk from disks where client = :client))
 """
-"""A new VM or role may have the kept disk of one that was removed."""
+"""A new VM or role may have the kept disk of one that was removed, and so its values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +59,7 @@ class ReadBackResult:
         error: Why the data could not be read. That is no evidence of a loss.
         first_lost: The lowest position of a lost write in a VM's journal, or 0.
         lost_during: When the lost writes were acknowledged.
+        read_s: When the read-back began, if it succeeded.
     """
 
     vm: str
@@ -67,6 +71,7 @@ class ReadBackResult:
     error: str = ""
     first_lost: int = 0
     lost_during: Gap | None = None
+    read_s: float = 0.0
 
     @property
     def problems(self) -> tuple[str, ...]:
@@ -118,6 +123,7 @@ def compare_writes(history: Iterable[rec.HistoryRecord]) -> dict[str, ReadBackRe
                     database.execute("insert into written values (?, ?, ?, ?, ?)", row)
                 case rec.ClientStarted(kind=rec.ClientKind.WRITER):
                     read_backs.setdefault(record.client, _ReadBack())
+                    database.execute("insert into disks values (?, ?)", (record.client, record.disk))
                 case rec.GroupRemoved():
                     database.execute("insert into removed values (?)", (record.client,))
                 case rec.WritesDiscarded():
@@ -168,6 +174,7 @@ def _compare(database: sqlite3.Connection, client: str, read_back: _ReadBack) ->
         damage=tuple(damage),
         first_lost=first_lost or 0,
         lost_during=Gap(first_s, last_s) if lost else None,
+        read_s=read_back.began_s,
     )
 
 
@@ -181,9 +188,10 @@ def check_writes(timeline: RunTimeline, results: Mapping[str, ReadBackResult]) -
             problems.append(CheckResult(NO_LOSS, FAILED, text, client=result.vm, period=result.lost_during))
         elif result.vm not in retired and (missing := _missing_evidence(timeline, result)):
             problems.append(missing)
-        elif result.vm in timeline.removed and result.error and result.acknowledged:
-            text = f"{result.vm} was removed with its writes, and {result.error}"
-            problems.append(CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it while it is served"))
+        elif result.vm in retired and result.acknowledged and (reason := _why_unread(timeline, result)):
+            how = "removed" if result.vm in timeline.removed else "taken offline"
+            text = f"{result.vm} was {how} with its writes, and {reason}"
+            problems.append(CheckResult(NO_LOSS, INCONCLUSIVE, text, "do that while it is served"))
     if problems:
         return worst_of(problems)
     read = [result for result in results.values() if not result.error]
@@ -193,6 +201,15 @@ def check_writes(timeline: RunTimeline, results: Mapping[str, ReadBackResult]) -
         )
     writes = count(sum(result.acknowledged for result in read), "write")
     return CheckResult(NO_LOSS, PASSED, f"read back {writes} from {listed([result.vm for result in read])}")
+
+
+def _why_unread(timeline: RunTimeline, result: ReadBackResult) -> str:
+    """Return why the writes of a group that a step has stopped are unchecked, or ""."""
+    is_from_earlier_stop = result.read_s < timeline.planned_stops_s[result.vm]
+    has_run_again = any(gap.end_s > result.read_s for gap in timeline.clients[result.vm].gaps)
+    if not result.error and is_from_earlier_stop and has_run_again:
+        return "it was not read back after it last ran"
+    return result.error
 
 
 def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckResult | None:

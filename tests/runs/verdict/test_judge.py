@@ -304,12 +304,57 @@ def test_memory_does_not_grow_with_the_number_of_requests() -> None:
     assert peak_bytes(5000) < peak_bytes(500) + 50_000
 
 
-def test_records_on_the_kept_disk_of_a_removed_vm_are_not_invented() -> None:
-    history = after_a_failover().end()
+@pytest.mark.parametrize(
+    ("is_removed", "old_disk", "new_disk", "is_invented"),
+    [(True, "7", "7", False), (True, "7", "8", True), (True, "7", "", True), (True, "", "", False), (False, "7", "7", True)],
+)
+def test_records_of_a_removed_vm_may_be_only_on_its_kept_disk(
+    is_removed: bool, old_disk: str, new_disk: str, is_invented: bool
+) -> None:
+    """A history from before format 18 names no disks, and is judged as it was then."""
+    history = [
+        replace(record, disk=old_disk) if isinstance(record, rec.ClientStarted) else record
+        for record in after_a_failover().end()
+    ]
     (read,) = (record for record in history if isinstance(record, rec.ValuesRead))
+    if is_removed:
+        history.append(rec.GroupRemoved("D1"))
+    history.append(rec.ClientStarted("D2", rec.ClientKind.WRITER, 1.0, disk=new_disk))
     history += [rec.ReadBackBegan("D2"), replace(read, client="D2"), rec.ReadBackEnded("D2")]
-    assert "never written" in compare_writes(history)["D2"].damage[0]
-    assert compare_writes([rec.GroupRemoved("D1"), *history])["D2"].damage == ()
+    damage = compare_writes(history)["D2"].damage
+    assert ["never written" in text for text in damage] == ([True] if is_invented else [])
+
+
+def take_offline(run: ImaginedRun, *, is_served: bool) -> None:
+    """Play a step that takes D1 offline. It can read D1 back only if that is served."""
+    if not is_served:
+        run.down(2)
+    run.add(rec.StopPlanned("D1"))
+    if is_served:
+        run.add(rec.ReadBackBegan("D1"))
+        run.add(rec.ValuesRead("D1", tuple(run.disk)))
+        run.add(rec.ReadBackEnded("D1"))
+        run.serve(1)  # until the request takes effect
+    run.condition = replace(run.condition, wanted=False)
+    run.observe()
+    run.down(2)
+
+
+@pytest.mark.parametrize(("is_served", "expected"), [(True, PASSED), (False, INCONCLUSIVE)])
+@pytest.mark.parametrize("was_offline_before", [False, True])
+def test_vm_that_a_step_leaves_offline_passes_only_if_it_was_read_back_then(
+    was_offline_before: bool, is_served: bool, expected: object
+) -> None:
+    run = after_a_failover()
+    if was_offline_before:
+        take_offline(run, is_served=True)
+        run.condition = replace(run.condition, wanted=True)
+        run.observe()
+        run.serve()
+    take_offline(run, is_served=is_served)
+    run.add(rec.StopPlanned("D1"))  # as before the removal of a VM that is off
+    (check,) = (check for check in judge(run.records).checks if check.name == NO_LOSS)
+    assert check.outcome is expected
 
 
 @pytest.mark.parametrize(("was_read_back", "expected"), [(True, PASSED), (False, INCONCLUSIVE)])
