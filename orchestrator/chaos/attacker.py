@@ -169,7 +169,7 @@ class Attacker:
         self._recorder.say(text)
         group = self._recorder.group(attack.loss.group)
         # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
-        client = group.client if group is not None and group.service.kind is ClientKind.WRITER else ""
+        client = group.client if group is not None and group.kind is ClientKind.WRITER else ""
         fault = self._recorder.begin_fault(
             attack.kind, text, attack.loss.impact, client=client, survivable=survivable, absent=absent
         )

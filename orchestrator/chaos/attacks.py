@@ -32,7 +32,7 @@ from model.scenario.faults import (
 from model.scenario.old_spellings import OLD_KINDS
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from orchestrator.recording.conditions import ends_quorum
+from runs.recording.conditions import ends_quorum
 
 KINDS: Final = {
     "drain": "drain a node, and resume it with failback",

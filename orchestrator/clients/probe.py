@@ -14,6 +14,7 @@ import aiohttp
 
 from model.cluster.resources import GROUP_KEY_HEADER
 from orchestrator.driver.driver import Address
+from runs.recording.limits import REQUEST_S
 from runs.verdict import records as rec
 from runs.verdict.gaps import ClientStats
 from runs.verdict.history import HistoryFile
@@ -23,10 +24,6 @@ from .services import NO_REPLY, JournalClient, JournalReader, RequestRefused, Se
 from .write_budget import TEMPORARY_DISK, WriteBudget
 
 INTERVAL_S: Final = 0.02
-REQUEST_S: Final = 5.0
-"""Request timeout. Without it, a request to a frozen owner would hang until the switch resets the connection."""
-STALL_S: Final = 0.5
-"""A verdict counts a request that takes this long as a gap in service. Requests normally take milliseconds."""
 READ_AGAIN_S: Final = 0.25
 EARLIER_RECORDS: Final = 10_000
 """How many records from before its start `hvc probe` also checks. The whole journal may be too long to read."""

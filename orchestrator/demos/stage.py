@@ -31,8 +31,9 @@ from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.nested.drivers import LocalNestedDriver
-from orchestrator.recording.group_clients import ClientChoice
-from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.recording.recorder import RunRecorder
+from runs.recording.groups import ClientChoice
+from runs.recording.recorder import RecorderOptions
 from runs.verdict.check import PASSED
 from runs.verdict.gaps import Gap
 from runs.verdict.writers import check_writers

@@ -10,29 +10,28 @@ from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.waiting import RealClock
+from runs.recording.cluster import RecordedCluster
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
 from runtime.process.link_store import wall_clock_us
 
-from .conditions import GroupConditions, lost_hosts, why_blocked
 from .group_clients import GroupClients
 
 
-class ClusterEvidence:
+class ClusterEvidence(RecordedCluster):
     """Follows one cluster. `snapshot` is the latest one."""
+
+    clients: GroupClients
 
     def __init__(
         self, number: int, observer: Observer, clients: GroupClients, history: HistoryFile, start: Snapshot
     ) -> None:
-        self.number = number
+        super().__init__(number, clients, history, RealClock())
         self.observer = observer
-        self.clients = clients
         self.snapshot = start
-        self.conditions: dict[str, rec.GroupCondition] = {}
         self.silent_since_us: dict[NodeId, int] = {}
         """The nodes that did not reply to the latest poll, and the wall time at which they stopped replying."""
-        self._history = history
-        self._recorded: tuple[bool, dict[str, str], str] | None = None
         self._last_facts: dict[NodeId, int] = {}
         self._facts_from_us = 0
         self._answering: dict[str, tuple[str, ...]] = {}
@@ -51,7 +50,12 @@ class ClusterEvidence:
             self._note_silent_nodes(began_us)
             addresses = await self.observer.driver.addresses()
             await self.clients.follow(self.snapshot, addresses)
-            self._record_condition(addresses, hosts_allowed_s)
+
+            def extra_s(group: str) -> float:
+                probe = addresses.probes.get(group)
+                return hosts_allowed_s + (0.0 if probe is None else probe.boot_s)
+
+            self._record_condition(self.snapshot.lab_state(), self.snapshot.link_faults, extra_s)
             self._record_floating_addresses(addresses)
 
     def _note_silent_nodes(self, began_us: int) -> None:
@@ -69,27 +73,6 @@ class ClusterEvidence:
             if vms != self._answering.get(floating.name):
                 self._answering[floating.name] = vms
                 self._history.add(rec.FloatingAddressObserved(floating.name, vms))
-
-    def _record_condition(self, addresses: Addresses, hosts_allowed_s: float) -> None:
-        snapshot = self.snapshot
-        changed = {}
-        if snapshot.quorum:  # otherwise the database may be outdated
-            conditions = GroupConditions(snapshot)
-            for followed in self.clients.groups.values():
-                group = snapshot.group(followed.role.name)
-                if group is None:
-                    continue
-                probe = addresses.probes.get(group.name)
-                extra_s = hosts_allowed_s + (0.0 if probe is None else probe.boot_s)
-                condition = conditions.of(followed.role, group, extra_s=extra_s)
-                if condition != self.conditions.get(followed.client):
-                    changed[followed.client] = condition
-        self.conditions |= changed
-        state = (snapshot.quorum, lost_hosts(snapshot), why_blocked(snapshot))
-        if changed or state != self._recorded:
-            self._recorded = state
-            group_wait_s = snapshot.definition.timing().group_wait / US_PER_S
-            self._history.add(rec.ClusterObserved(self.number, *state, group_wait_s, changed))
 
     async def read_facts(self) -> None:
         """Record the facts that the nodes in the latest snapshot have added."""

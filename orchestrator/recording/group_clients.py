@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import ClientSession
 
 from model.cluster.definition import Role
-from model.cluster.vocabulary import GroupState
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.services import ROLE_CLIENTS, JournalClient, JournalReader, RequestRefused, ServiceClient
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe.client_check import request_errors
 from orchestrator.observe.readiness import probe_error
 from orchestrator.observe.snapshot import Snapshot
+from runs.recording.groups import ClientChoice, FollowedGroup, FollowedGroups, disk_identity, free_name
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
 
@@ -70,36 +68,8 @@ def _share_of_volume(snapshot: Snapshot, role: Role) -> int | None:
     return None if volume is None else volume.space.free // neighbours
 
 
-def _disk_identity(role: Role) -> str:
-    """Return what stays the same when another group takes the disk. A role's disk gets a new id, but never moves."""
-    return f"LUN {role.disk.lun}" if role.resources else f"virtual disk {role.disk.id}"
-
-
-@dataclass(frozen=True, slots=True)
-class ClientChoice:
-    """Which groups get a client (None for all), and what the clients of built-in VMs do.
-
-    A guest node's VM gets one only with `guest_nodes`.
-    """
-
-    only: Collection[str] | None = None
-    guest_nodes: bool = True
-    write: bool = True
-    earlier_records: int = 0
-    has_user_client: bool = False
-
-
-@dataclass(slots=True)
-class FollowedGroup:
-    """A group and its client, which keeps its name if the group is renamed."""
-
-    client: str
-    role: Role
-    service: ServiceClient
-
-
-class GroupClients:
-    """The clients of one cluster. `groups` has them by `Role.key`."""
+class GroupClients(FollowedGroups):
+    """The clients of one cluster."""
 
     def __init__(
         self,
@@ -110,56 +80,38 @@ class GroupClients:
         choice: ClientChoice,
         guest_nodes: Collection[str],
     ) -> None:
-        self.groups: dict[str, FollowedGroup] = {}
+        super().__init__(choice, guest_nodes)
         self.addresses = Addresses()
         self._probe = probe
         self._history = history
         self._note = note
-        self._choice = choice
-        self._guest_nodes = guest_nodes
+        self._services: dict[str, ServiceClient] = {}
         self._snapshot: Snapshot | None = None
-
-    def named(self, name: str) -> FollowedGroup | None:
-        """Return the group that has this name now, in any case, if it has a client."""
-        return next((group for group in self.groups.values() if group.role.name.lower() == name.lower()), None)
 
     async def follow(self, snapshot: Snapshot, addresses: Addresses) -> None:
         """Start, stop and redirect clients to match the lab."""
         is_first = self._snapshot is None
         self._snapshot = snapshot
         self.addresses = addresses
-        roles = {role.key: role for role in snapshot.definition.groups}
-        for key, gone in tuple(self.groups.items()):
-            if key in roles and roles[key].service == gone.role.service:  # another service needs another client
-                continue
+        for gone in self._removed(snapshot.definition):
             await self._probe.remove(gone.client)
             self._history.add(rec.GroupRemoved(gone.client))
-            del self.groups[key]
-        for key, role in roles.items():
-            if key not in self.groups and self._needs_client(snapshot, role, is_first=is_first):
-                service = self._service(snapshot, role)
-                service.group_key = key
-                service.disk = _disk_identity(role)
-                self.groups[key] = FollowedGroup(self._free_name(role.name), role, service)
-                self._probe.add(self.groups[key].client, service)
-            if key in self.groups:
-                self.groups[key].role = role
-                self.groups[key].service.address = addresses.of(role.name)
+            del self.groups[gone.role.key]
+            del self._services[gone.role.key]
+        for role in snapshot.definition.groups:
+            if self._needs_client(snapshot, role, is_first=is_first):
+                self._add(role, self._service(snapshot, role))
+            if role.key in self.groups:
+                self.groups[role.key].role = role
+                self._services[role.key].address = addresses.of(role.name)
 
-    def _needs_client(self, snapshot: Snapshot, role: Role, *, is_first: bool) -> bool:
-        if self._choice.only is not None:
-            return role.name in self._choice.only
-        if role.name in self._guest_nodes and not self._choice.guest_nodes:
-            return False
-        group = snapshot.group(role.name)
-        if group is None or not group.desired_online or group.paused:
-            return False
-        # One that is down at the start must not go unnoticed. A later one gets time for its first start.
-        return is_first or group.state in (GroupState.ONLINE, GroupState.FAILED)
-
-    def _free_name(self, name: str) -> str:
-        numbered = (f"{name} ({number})" for number in itertools.count(2))
-        return next(free for free in itertools.chain([name], numbered) if free not in self._probe.stats)
+    def _add(self, role: Role, service: ServiceClient) -> None:
+        service.group_key = role.key
+        service.disk = disk_identity(role)
+        client = free_name(role.name, self._probe.stats)
+        self.groups[role.key] = FollowedGroup(client, role, service.kind)
+        self._services[role.key] = service
+        self._probe.add(client, service)
 
     def _service(self, snapshot: Snapshot, role: Role) -> ServiceClient:
         key = role.key
@@ -187,13 +139,6 @@ class GroupClients:
     def _why_unserved(self, key: str) -> str:
         assert self._snapshot is not None, "clients start with a snapshot"
         return self._snapshot.why_unserved(self.groups[key].role.name)
-
-    def unmeasured(self, snapshot: Snapshot) -> list[str]:
-        """Return the groups that have no client because they never ran."""
-        if self._choice.only is not None:
-            return []
-        roles = [role for role in snapshot.definition.groups if role.name not in self._guest_nodes]
-        return [role.name for role in roles if role.key not in self.groups]
 
     def endpoints(self) -> dict[str, str]:
         """Return HOST:PORT by the name of each VM and role, or by "NAME:PORT" for guests and floating addresses."""

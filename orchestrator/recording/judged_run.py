@@ -12,11 +12,11 @@ from model.errors import Failure
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
 from model.values import replace
-from orchestrator.clients.probe import REQUEST_S
 from orchestrator.observe.readiness import printable_lines
 from orchestrator.operate.vms.guest_commands import run_in_guest
 from orchestrator.operate.vms.serial_console import SerialConsole
 from orchestrator.waiting import waiting_for
+from runs.recording.limits import REQUEST_S
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS, ConsoleRead
 

@@ -17,12 +17,12 @@ from model.scenario.actions import Submit
 from model.scenario.faults import CutGuestPower, KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
+from runs.recording.conditions import onset_s
 from runs.verdict import records as rec
 from runs.verdict.timeline import GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
 from .cluster_evidence import ClusterEvidence
-from .conditions import onset_s
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
 from .schedule import FaultSchedule

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable
 from contextlib import suppress
 from itertools import count
@@ -18,7 +17,6 @@ from model.scenario.actions import Submit
 from model.scenario.injection import RETRIED_CODES
 from model.scenario.replies import NO_REPLY, RequestReply
 from model.scenario.scenario import OK
-from orchestrator.clients.probe import STALL_S
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.operate.faults import injection
@@ -28,7 +26,7 @@ from orchestrator.operate.storage.preparation import LabPreparation
 from orchestrator.operate.storage.vm_disk import find_vm
 from orchestrator.operate.vms.vm import state
 from orchestrator.recording.recorder import RunRecorder
-from runs.verdict.records import StopPlanned, WritesDiscarded
+from runs.verdict.records import WritesDiscarded
 
 from .lab import LUN_BYTES
 
@@ -68,8 +66,8 @@ class StepRequests:
                 preparation = LabPreparation(self._observer, snapshot, min_blocks=LUN_BYTES // BLOCK_BYTES)
                 prepared = await preparation.run(operation, skip_lun_check=submit.skip_lun_check)
                 return self._send_prepared(prepared, at, retry=submit.retry)
-            if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline):
-                await self._read_back_before_stop(operation.name)
+            if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline) and self.recorder is not None:
+                await self.recorder.read_back_before_stop(operation.name)
         except Failure as error:
             return asyncio.sleep(0, _reply_for(error))
         if isinstance(operation, op.Stop | op.Shutdown):
@@ -89,23 +87,6 @@ class StepRequests:
             with suppress(Failure):  # the array is down
                 await luns.undo(self._observer, prepared)
         return reply
-
-    async def _read_back_before_stop(self, name: str) -> None:
-        """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
-        if self.recorder is None:
-            return
-        await self.recorder.poll()  # the group may just have started
-        group = self.recorder.group(name)
-        if group is None:
-            return
-        self.recorder.history.add(StopPlanned(group.client))
-        probe = self.recorder.probe
-        stats = probe.stats[group.client]
-        patience_s = STALL_S + probe.interval_s
-        # The reply to a new client's first write may be on its way.
-        await probe.until(lambda: stats.successes + stats.failures > 0, patience_s)
-        if stats.is_served_since(time.monotonic() - patience_s):
-            await probe.read_back(group.client)
 
     async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
         if not retry:

@@ -34,9 +34,10 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults.attack_claim import AttackClaim, claimed
 from orchestrator.operate.nested.drivers import LocalNestedDriver, nested_drivers
 from orchestrator.operate.vms.guest_power import power_cuts_since
-from orchestrator.recording.group_clients import ClientChoice
 from orchestrator.recording.judged_run import JudgedRun, judged_run
-from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.recording.recorder import RunRecorder
+from runs.recording.groups import ClientChoice
+from runs.recording.recorder import RecorderOptions
 from runs.scenario.runner import ScenarioRunner
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS, RecoveryEnded, StepsEnded

@@ -1,4 +1,4 @@
-"""The file of a history: one JSON record per line, written as it happens."""
+"""A history, and its file: one JSON record per line, written as it happens."""
 
 from __future__ import annotations
 
@@ -20,23 +20,41 @@ _RECORDS: Final[tuple[type[HistoryRecord], ...]] = get_args(HistoryRecord)
 _DECODER: Final[msgspec.json.Decoder[HistoryRecord]] = msgspec.json.Decoder(HistoryRecord)
 
 
-class HistoryFile:
-    """A history that is being recorded. It can be iterated any number of times, and keeps no record in memory.
+class History:
+    """A history in memory, which suits the short runs of the simulator. It can be iterated any number of times."""
+
+    def __init__(self) -> None:
+        self.listeners: list[Callable[[HistoryRecord], None]] = []
+        self._records: list[HistoryRecord] = []
+
+    def add(self, record: HistoryRecord) -> None:
+        """Append a record."""
+        for listener in self.listeners:
+            listener(record)
+        self._store(record)
+
+    def _store(self, record: HistoryRecord) -> None:
+        self._records.append(record)
+
+    def __iter__(self) -> Iterator[HistoryRecord]:
+        return iter(self._records)
+
+
+class HistoryFile(History):
+    """A history that keeps no record in memory.
 
     Without a `path`, the file has no name, so that even a killed run leaves nothing behind.
     """
 
     def __init__(self, path: Path | None = None) -> None:
         """Create the file, or replace it. Raises OSError."""
-        self.listeners: list[Callable[[HistoryRecord], None]] = []
+        super().__init__()
         self._size = 0
         self._error: OSError | None = None
         self._file = _create(path)
 
-    def add(self, record: HistoryRecord) -> None:
-        """Append a record. An error is raised only when the history is read, so that it cannot prevent a repair."""
-        for listener in self.listeners:
-            listener(record)
+    def _store(self, record: HistoryRecord) -> None:
+        """Write a record. An error is raised only when the history is read, so that it cannot prevent a repair."""
         try:
             self._file.seek(self._size)
             self._size += self._file.write(msgspec.json.encode(record) + b"\n")
@@ -59,7 +77,7 @@ class HistoryFile:
             yield from map(_DECODER.decode, lines)
 
     def close(self) -> None:
-        with contextlib.suppress(OSError):  # `add` has met the same error
+        with contextlib.suppress(OSError):  # `_store` has met the same error
             self._file.close()
 
 

@@ -55,7 +55,6 @@ from model.scenario.injection import NodeRoles, NoSuchRole, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.scenario.targets import ALL_NODES, BUS, LEADER, TargetKind, is_domain, is_role
-from model.values import replace
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
 from node.core.requests.dispatch import outcome_of

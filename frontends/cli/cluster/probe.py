@@ -79,10 +79,12 @@ def probe(
 
 
 async def _record(driver: Driver, vms: list[str], seconds: float, interval_s: float, *, write: bool) -> RunVerdict:
-    from orchestrator.clients.probe import EARLIER_RECORDS, REQUEST_S
+    from orchestrator.clients.probe import EARLIER_RECORDS
     from orchestrator.observe.observer import Observer
-    from orchestrator.recording.group_clients import ClientChoice
-    from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+    from orchestrator.recording.recorder import RunRecorder
+    from runs.recording.groups import ClientChoice
+    from runs.recording.limits import REQUEST_S
+    from runs.recording.recorder import RecorderOptions
 
     clients = ClientChoice(only=vms, write=write, earlier_records=EARLIER_RECORDS)
     options = RecorderOptions("probe", interval_s=interval_s, planned_s=seconds, clients=clients)

@@ -11,10 +11,11 @@ from model.lab.scenario_file import parse
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.operate.operations import perform
-from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.recording.recorder import RunRecorder
 from orchestrator.scenario import run
 from orchestrator.scenario.lab import lab_for
 from orchestrator.scenario.running_lab import HEALTHY_S, RunningScenarioLab
+from runs.recording.recorder import RecorderOptions
 from runs.scenario.runner import ScenarioRunner
 from tests.support.timing import TIME_SCALE
 

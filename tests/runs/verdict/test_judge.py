@@ -306,7 +306,13 @@ def test_memory_does_not_grow_with_the_number_of_requests() -> None:
 
 @pytest.mark.parametrize(
     ("is_removed", "old_disk", "new_disk", "is_invented"),
-    [(True, "7", "7", False), (True, "7", "8", True), (True, "7", "", True), (True, "", "", False), (False, "7", "7", True)],
+    [
+        (True, "7", "7", False),
+        (True, "7", "8", True),
+        (True, "7", "", True),
+        (True, "", "", False),
+        (False, "7", "7", True),
+    ],
 )
 def test_records_of_a_removed_vm_may_be_only_on_its_kept_disk(
     is_removed: bool, old_disk: str, new_disk: str, is_invented: bool

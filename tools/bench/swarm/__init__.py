@@ -23,7 +23,8 @@ from typing import Final
 import click
 
 from model.errors import Exit, Failure
-from orchestrator.clients.probe import STALL_S, Probe
+from orchestrator.clients.probe import Probe
+from runs.recording.limits import STALL_S
 from tests.docker.engine import missing
 from tools.bench.harness import BenchRun, Unavailable, entry, option, progress
 from tools.bench.labs import lost_writes

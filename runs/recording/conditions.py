@@ -1,8 +1,8 @@
-"""Reads from a snapshot what decides whether a failover is owed, and how long it may take. Performs no I/O."""
+"""Reads from a lab's state what decides whether a failover is owed, and how long it may take. Performs no I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, Role
@@ -11,13 +11,13 @@ from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.cluster.votes import majority
 from model.links.carried import carried_faults
-from model.links.table import LinkKind
+from model.links.table import LinkKind, LinkRule
 from model.status.cluster_view import ClusterView, group_problem
+from model.status.health import LabState
 from model.status.view import GroupView
-from orchestrator.clients.probe import REQUEST_S
-from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.snapshot import Snapshot
 from runs.verdict.records import GroupCondition
+
+from .limits import REQUEST_S
 
 MARGIN_S: Final = 2 * REQUEST_S
 """Real time on top of the cluster's timers: one request that hangs, and as much again for processes to do the work."""
@@ -25,29 +25,30 @@ START_PER_GROUP_S: Final = 0.1
 NO_STORAGE: Final = "has no path to the array"
 
 
-def lost_hosts(snapshot: Snapshot) -> dict[str, str]:
+def lost_hosts(lab: LabState, link_faults: Sequence[LinkRule]) -> dict[str, str]:
     """Return what is wrong with each node that cannot run its groups, by its name."""
+    cluster = lab.cluster
     lost = {}
-    for member in snapshot.members:
-        row = snapshot.node(member.node)
-        if member.role is not ProcessRole.NODE or (row is not None and row.outside):
+    for node in cluster.definition.nodes:
+        row = cluster.node(node.id)
+        if row is not None and row.outside:
             continue
-        if member.state is not ProcessState.RUNNING and member.node not in snapshot.replies:
-            lost[member.name] = f"is {member.known_state}"
+        if node.name in lab.stopped and node.id not in cluster.replies:
+            lost[node.name] = f"is {lab.stopped[node.name]}"
         elif row is not None and not row.active:
-            lost[member.name] = "is not a member of the cluster"
-        elif _lacks_storage(snapshot, member.node):
-            lost[member.name] = NO_STORAGE
+            lost[node.name] = "is not a member of the cluster"
+        elif _lacks_storage(cluster, link_faults, node.id):
+            lost[node.name] = NO_STORAGE
     return lost
 
 
-def _lacks_storage(snapshot: Snapshot, node: NodeId) -> bool:
-    working: set[str] = set(snapshot.definition.paths)
-    if node in snapshot.replies:
-        working -= {path.name for path in snapshot.replies[node].paths if not path.up}
-    dead_buses = snapshot.replies[node].disconnected if node in snapshot.replies else ()
-    carried = carried_faults(snapshot.definition.cluster_networks, node, snapshot.link_faults, dead_buses)
-    for rule in (*snapshot.link_faults, *carried):  # the node itself needs a timeout to notice a cut
+def _lacks_storage(cluster: ClusterView, link_faults: Sequence[LinkRule], node: NodeId) -> bool:
+    working: set[str] = set(cluster.definition.paths)
+    if node in cluster.replies:
+        working -= {path.name for path in cluster.replies[node].paths if not path.up}
+    dead_buses = cluster.replies[node].disconnected if node in cluster.replies else ()
+    carried = carried_faults(cluster.definition.cluster_networks, node, link_faults, dead_buses)
+    for rule in (*link_faults, *carried):  # the node itself needs a timeout to notice a cut
         if rule.node == node and rule.kind is LinkKind.ARRAY and rule.impairment is None:
             working -= set(rule.ends)
     return not working
@@ -60,32 +61,32 @@ def onset_s(cluster: ClusterDefinition) -> float:
     return max(quorum_us, timing.link_down + timing.path_grace) / US_PER_S
 
 
-def why_blocked(snapshot: Snapshot) -> str:
+def why_blocked(lab: LabState, link_faults: Sequence[LinkRule]) -> str:
     """Return why no failover could restore service, apart from quorum, or ""."""
-    stopped = {member.name: member.state for member in snapshot.members if member.state is not ProcessState.RUNNING}
+    cluster = lab.cluster
     for name in ("san", "switch"):
-        if name in stopped:
-            return f"{name} is {stopped[name].value}"
-    if all(f"bus-{bus}" in stopped for bus in snapshot.definition.enabled_buses):
+        if name in lab.stopped:
+            return f"{name} is {lab.stopped[name]}"
+    if all(f"bus-{bus}" in lab.stopped for bus in cluster.definition.enabled_buses):
         return "no cluster network is left"
-    if snapshot.replies and all(_lacks_storage(snapshot, node) for node in snapshot.replies):
+    if cluster.replies and all(_lacks_storage(cluster, link_faults, node) for node in cluster.replies):
         return "no node reaches the array"
     return ""
 
 
 class GroupConditions:
-    """Computes the conditions of the groups in one snapshot, which must have quorum."""
+    """Computes the conditions of the groups in one view of a cluster, which must have quorum."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
-        self._snapshot = snapshot
-        self._timing = snapshot.definition.timing()
-        self._properties = snapshot.properties
-        self._stranded = {found.group: found.reason for found in snapshot.stranded if not found.lost_target}
+    def __init__(self, cluster: ClusterView) -> None:
+        self._cluster = cluster
+        self._timing = cluster.definition.timing()
+        self._properties = cluster.properties
+        self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
 
     def of(self, role: Role, group: GroupView, *, extra_s: float) -> GroupCondition:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
         return GroupCondition(
-            host=self._snapshot.node_name(group.owner) if group.owner else "",
+            host=self._cluster.node_name(group.owner) if group.owner else "",
             allowed_s=round(self._allowed_s(role) + extra_s, 1),
             wanted=group.desired_online and not group.paused,
             stranded=self._why_stranded(group),
@@ -99,7 +100,7 @@ class GroupConditions:
         # The second detection time is for an election that splits the vote.
         regroup_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
         total_us = regroup_us + max(host_loss_us, storage_loss_us) + timing.of_ms(role.vm.boot_delay_ms)
-        return total_us / US_PER_S + MARGIN_S + START_PER_GROUP_S * len(self._snapshot.groups)
+        return total_us / US_PER_S + MARGIN_S + START_PER_GROUP_S * len(self._cluster.groups)
 
     def _why_stranded(self, group: GroupView) -> str:
         if not group.clustered:
@@ -111,7 +112,7 @@ class GroupConditions:
     def _obstacle(self, group: GroupView) -> str:
         if group.problem is None:
             return ""
-        owner = self._snapshot.node(group.owner)
+        owner = self._cluster.node(group.owner)
         is_unplaced = owner is None or owner.state is NodeState.DOWN or group.state is GroupState.OFFLINE
         has_no_timer = not group.problem.retry_us
         if group.state is GroupState.FAILED or (is_unplaced and has_no_timer):

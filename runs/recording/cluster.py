@@ -1,0 +1,50 @@
+"""Records the changes in one cluster's condition."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from model.cluster.vocabulary import US_PER_S
+from model.links.table import LinkRule
+from model.status.health import LabState
+from runs.clock import Clock
+from runs.verdict import records as rec
+from runs.verdict.history import History
+
+from .conditions import GroupConditions, lost_hosts, why_blocked
+from .groups import FollowedGroups
+
+
+class RecordedCluster:
+    """One cluster of a run. `conditions` has the latest condition of each client's group."""
+
+    def __init__(self, number: int, clients: FollowedGroups, history: History, clock: Clock) -> None:
+        self.number = number
+        self.clients = clients
+        self.conditions: dict[str, rec.GroupCondition] = {}
+        self._history = history
+        self._clock = clock
+        self._recorded: tuple[bool, dict[str, str], str] | None = None
+
+    def _record_condition(
+        self, lab: LabState, link_faults: Sequence[LinkRule], extra_s: Callable[[str], float]
+    ) -> None:
+        """Record what has changed. `extra_s` gives the time that a group needs besides the cluster's timers."""
+        cluster = lab.cluster
+        changed = {}
+        if cluster.quorum:  # otherwise the database may be outdated
+            conditions = GroupConditions(cluster)
+            for followed in self.clients.groups.values():
+                group = cluster.group(followed.role.name)
+                if group is None:
+                    continue
+                condition = conditions.of(followed.role, group, extra_s=extra_s(group.name))
+                if condition != self.conditions.get(followed.client):
+                    changed[followed.client] = condition
+        self.conditions |= changed
+        state = (cluster.quorum, lost_hosts(lab, link_faults), why_blocked(lab, link_faults))
+        if changed or state != self._recorded:
+            self._recorded = state
+            group_wait_s = cluster.definition.timing().group_wait / US_PER_S
+            observed = rec.ClusterObserved(self.number, *state, group_wait_s, changed, at_s=self._clock.now_s())
+            self._history.add(observed)

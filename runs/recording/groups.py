@@ -1,0 +1,95 @@
+"""Decides which groups of a cluster have a client, while groups are added, renamed and removed."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.vocabulary import GroupState
+from model.status.cluster_view import ClusterView
+from runs.verdict.records import ClientKind
+
+
+@dataclass(frozen=True, slots=True)
+class ClientChoice:
+    """Which groups get a client (None for all), and what the clients of built-in VMs do.
+
+    A guest node's VM gets one only with `guest_nodes`.
+    """
+
+    only: Collection[str] | None = None
+    guest_nodes: bool = True
+    write: bool = True
+    earlier_records: int = 0
+    has_user_client: bool = False
+
+
+@dataclass(slots=True)
+class FollowedGroup:
+    """A group and its client, which keeps its name if the group is renamed."""
+
+    client: str
+    role: Role
+    kind: ClientKind
+
+
+class FollowedGroups:
+    """The groups of one cluster that have a client. `groups` has them by `Role.key`. Each world adds the clients."""
+
+    def __init__(self, choice: ClientChoice, guest_nodes: Collection[str]) -> None:
+        self.groups: dict[str, FollowedGroup] = {}
+        self._choice = choice
+        self._guest_nodes = guest_nodes
+
+    def named(self, name: str) -> FollowedGroup | None:
+        """Return the group that has this name now, in any case, if it has a client."""
+        return next((group for group in self.groups.values() if group.role.name.lower() == name.lower()), None)
+
+    def unmeasured(self, cluster: ClusterDefinition) -> list[str]:
+        """Return the groups that have no client because they never ran."""
+        if self._choice.only is not None:
+            return []
+        roles = [role for role in cluster.groups if role.name not in self._guest_nodes]
+        return [role.name for role in roles if role.key not in self.groups]
+
+    def _removed(self, cluster: ClusterDefinition) -> list[FollowedGroup]:
+        """Return the groups whose clients must end. A role with another service needs another client."""
+        services = {role.key: role.service for role in cluster.groups}
+        return [group for key, group in self.groups.items() if (key, group.role.service) not in services.items()]
+
+    def _may_have_client(self, role: Role) -> bool:
+        if self._choice.only is not None:
+            return role.name in self._choice.only
+        return self._choice.guest_nodes or role.name not in self._guest_nodes
+
+    def _needs_client(self, cluster: ClusterView, role: Role, *, is_first: bool) -> bool:
+        if role.key in self.groups or not self._may_have_client(role):
+            return False
+        if self._choice.only is not None:
+            return True
+        group = cluster.group(role.name)
+        if group is None or not group.desired_online or group.paused:
+            return False
+        # One that is down at the start must not go unnoticed. A later one gets time for its first start.
+        return is_first or group.state in (GroupState.ONLINE, GroupState.FAILED)
+
+
+def guest_node_names(clusters: Sequence[ClusterDefinition]) -> set[str]:
+    """Return the names of the VMs in which a node runs. `clusters` has the host cluster first."""
+    names: set[str] = set()
+    for cluster in clusters[1:]:
+        names.update(node.name for node in cluster.nodes)
+    return names
+
+
+def disk_identity(role: Role) -> str:
+    """Return what stays the same when another group takes the disk. A role's disk gets a new id, but never moves."""
+    return f"LUN {role.disk.lun}" if role.resources else f"virtual disk {role.disk.id}"
+
+
+def free_name(name: str, taken: Collection[str]) -> str:
+    """Return a client's name: that of its group, with a number if an earlier client has it."""
+    numbered = (f"{name} ({number})" for number in itertools.count(2))
+    return next(free for free in itertools.chain([name], numbered) if free not in taken)

@@ -1,0 +1,295 @@
+"""What the recorder of a run does in any world: it records faults and notes, waits for service, and gets the verdict.
+
+`orchestrator.recording` and `sim.history` add the clients and the evidence of their worlds.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Protocol
+
+from model.formats.wording import listed
+from model.scenario.criteria import Criteria
+from model.scenario.faults import FaultImpact
+from model.status.cluster_view import ClusterView
+from model.status.health import summarize
+from runs.clock import Clock
+from runs.verdict import records as rec
+from runs.verdict.failovers import OwedFailover
+from runs.verdict.history import History
+from runs.verdict.judge import RunVerdict, judge
+from runs.verdict.timeline import RunTimeline
+
+from .cluster import RecordedCluster
+from .conditions import quorum_flaws
+from .groups import ClientChoice, FollowedGroup
+from .limits import STALL_S
+
+TICK_S: Final = 0.05
+REPORT_EVERY_S: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class RecorderOptions:
+    """How to record a run.
+
+    Attributes:
+        source: What the headline says about the faults, such as "seed 7".
+        criteria: The limits. Without them, outages are recorded but not judged.
+        history: Where to keep the history. None is a temporary file.
+        interval_s: The time between a client's requests. None suits the size of the lab.
+        planned_s: How long the run is expected to take, so that the clients can spread their writes.
+        own_lab: The lab was created for this run. Its whole past is checked, and its disks need not be spared.
+    """
+
+    source: str
+    criteria: Criteria | None = None
+    history: Path | None = None
+    interval_s: float | None = None
+    planned_s: float = 0.0
+    own_lab: bool = False
+    clients: ClientChoice = field(default_factory=ClientChoice)
+
+
+class StopRequest(Protocol):
+    """Tells whether the user has asked the run to stop, as an `asyncio.Event` does."""
+
+    def is_set(self) -> bool: ...
+
+
+class ShownWait(Protocol):
+    """A wait whose `reason` the user may see."""
+
+    reason: str
+
+
+class _UnseenWait:
+    reason = ""
+
+
+class Recorder(ABC):
+    """Records one run. A subclass sets `history` and calls `_record_start`. `clusters` has the host cluster first."""
+
+    history: History
+    clusters: Sequence[RecordedCluster]
+
+    def __init__(self, clock: Clock, options: RecorderOptions, progress: Callable[[str], None] | None = None) -> None:
+        self.clock = clock
+        self.timeline = RunTimeline()
+        self._options = options
+        self._progress = progress
+        self._fault_numbers = itertools.count(1)
+
+    # What each world provides
+
+    @abstractmethod
+    async def poll(self) -> None:
+        """Record the present condition of every cluster. Raises Failure."""
+
+    @abstractmethod
+    async def catch_up(self) -> None:
+        """Record the nodes' facts and the array's journal up to now. Raises Failure."""
+
+    @abstractmethod
+    async def explain(self, client: str) -> None:
+        """Record why a client's group is in its present state, unless that was done earlier."""
+
+    @abstractmethod
+    async def _stop_clients(self) -> None:
+        """Stop the clients and the polls."""
+
+    @abstractmethod
+    async def _read_back(self, clients: Sequence[str]) -> None:
+        """Record what the groups of the writers among these clients have stored."""
+
+    @abstractmethod
+    def _unmeasured(self) -> list[list[str]]:
+        """Return, for each cluster, the groups that have no client because they never ran."""
+
+    @abstractmethod
+    def _write_next(self) -> None:
+        """Make each client's next request a write, if it can send one."""
+
+    @abstractmethod
+    def _has_written_since(self, client: str, since_s: float) -> bool:
+        """Return True if a write that was sent after this time is acknowledged, or the client can send none."""
+
+    def _waiting_for(self, goal: str) -> contextlib.AbstractContextManager[ShownWait]:
+        """Tell the user about a wait that takes real time."""
+        return contextlib.nullcontext(_UnseenWait())
+
+    async def _judge(self) -> RunVerdict:
+        return judge(self.history)
+
+    # The start
+
+    def _record_start(self, clusters: Sequence[ClusterView], unix_time: float) -> None:
+        self.history.listeners.append(self.timeline.feed)
+        flaws: list[str] = []
+        for cluster in clusters:
+            flaws += quorum_flaws(cluster) if cluster.quorum else []
+        lab = clusters[rec.HOSTS].definition.name
+        options = self._options
+        began = rec.RunBegan(lab, options.source, options.criteria, tuple(flaws), unix_time, at_s=self.clock.now_s())
+        self.history.add(began)
+
+    def _hosts_allowed_s(self, cluster: RecordedCluster) -> float:
+        """Return how long a cluster may have to wait for a failover of the VMs in which its nodes run."""
+        below = self.clusters[rec.HOSTS].conditions.values() if cluster.number != rec.HOSTS else ()
+        return max((condition.allowed_s for condition in below), default=0.0)
+
+    # What the run itself does
+
+    def say(self, text: str, age_s: float = 0.0) -> None:
+        """Show a line of progress, with the time of day of the moment `age_s` ago."""
+        if self._progress is not None:
+            self._progress(f"{self.timeline.time_of_day(self.clock.now_s() - age_s)} UTC  {text}")
+
+    def note(self, text: str) -> None:
+        """Record, once, something that the run assumes or leaves out."""
+        if text not in self.timeline.notes:
+            self.history.add(rec.RunNote(text, at_s=self.clock.now_s()))
+
+    def error(self, text: str) -> None:
+        """Record, once, something that the run could not do. The run then cannot pass."""
+        if text not in self.timeline.errors:
+            self.history.add(rec.RunError(text, at_s=self.clock.now_s()))
+
+    def begin_fault(
+        self,
+        kind: str,
+        text: str,
+        impact: FaultImpact,
+        *,
+        client: str = "",
+        survivable: bool = False,
+        onset_s: float | None = None,
+        absent: tuple[str, ...] = (),
+        age_s: float = 0.0,
+    ) -> int:
+        """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
+        at_s = self.clock.now_s() - age_s
+        number = next(self._fault_numbers)
+        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, at_s=at_s))
+        return number
+
+    def end_fault(self, number: int, no_effect: str = "", *, age_s: float = 0.0) -> None:
+        """Record a `FaultEnded` for the moment `age_s` ago."""
+        self.history.add(rec.FaultEnded(number, no_effect, at_s=self.clock.now_s() - age_s))
+
+    def group(self, name: str) -> FollowedGroup | None:
+        """Return the VM or role with this name, if it has a client."""
+        return next(filter(None, (cluster.clients.named(name) for cluster in self.clusters)), None)
+
+    # Waits
+
+    def pending_failovers(self) -> list[OwedFailover]:
+        """Return the failovers that are owed now."""
+        found: list[OwedFailover] = []
+        for cluster in self.timeline.clusters.values():
+            found += cluster.pending.values()
+        return found
+
+    def default_limit_s(self, at_least_s: float) -> float:
+        """Return how long to wait for service: `at_least_s`, or as long as a failover may take."""
+        limits_s = [at_least_s]
+        for cluster in self.timeline.clusters.values():
+            limits_s += [condition.allowed_s + cluster.group_wait_s for condition in cluster.conditions.values()]
+        return max(limits_s)
+
+    async def until_failed_over(self, stop: StopRequest | None = None) -> bool:
+        """Wait while a client is unserved and the cluster owes it a failover. Return False once that is overdue."""
+        began_s = self.clock.now_s()
+        report_at_s = began_s + REPORT_EVERY_S
+        await self.poll()
+        while stop is None or not stop.is_set():
+            unserved = self.timeline.unserved_since(began_s)
+            waiting = [owed for owed in self.pending_failovers() if owed.client in unserved]
+            if not waiting:
+                break
+            names = listed([owed.client for owed in waiting])
+            if all(map(self.timeline.is_overdue, waiting)):
+                self.say(f"  {names} did not fail over")
+                await self.explain(waiting[0].client)  # now, because a repair removes the cause
+                return False
+            if self.clock.now_s() >= report_at_s:
+                allowed_s = max(owed.allowed_s for owed in waiting)
+                self.say(f"  waiting for {names} to fail over, which may take {allowed_s:.0f} s")
+                report_at_s += REPORT_EVERY_S
+            await self.clock.sleep(TICK_S)
+        await self.poll()  # the new owners must be known before the lost host returns
+        return True
+
+    async def until_served(self, limit_s: float) -> list[str]:
+        """Wait until each client has a new write acknowledged, or if it does not write, a new reply.
+
+        Return the clients that have not. The wait ends early if the failovers of all those are overdue.
+        """
+        await self.poll()
+        began_s = self.clock.now_s()
+        self._write_next()
+        with self._waiting_for("every VM to be served") as wait:
+            while unserved := self._unserved_since(began_s):
+                errors = [f"{name}: {self.timeline.clients[name].error or 'no reply'}" for name in unserved]
+                wait.reason = summarize(errors, limit=3)
+                overdue = {owed.client for owed in self.pending_failovers() if self.timeline.is_overdue(owed)}
+                interval_s = max(self.timeline.clients[name].interval_s for name in unserved)
+                if overdue.issuperset(unserved) or self.clock.now_s() - began_s >= limit_s + interval_s:
+                    return unserved
+                await self.clock.sleep(TICK_S)
+        # A client can be served before the new owner, or the return of quorum, was observed.
+        if self.pending_failovers() or not all(cluster.quorum for cluster in self.timeline.clusters.values()):
+            await self.poll()
+            give_up_s = self.clock.now_s() + limit_s
+            while any(owed.new_host for owed in self.pending_failovers()) and self.clock.now_s() < give_up_s:
+                await self.clock.sleep(TICK_S)
+        return []
+
+    def _unserved_since(self, since_s: float) -> list[str]:
+        unserved = self.timeline.unserved_since(since_s)
+        others = [stats.vm for stats in self.timeline.expected_clients() if stats.vm not in unserved]
+        return unserved + [name for name in others if not self._has_written_since(name, since_s)]
+
+    # The end
+
+    async def read_back_before_stop(self, name: str) -> None:
+        """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
+        await self.poll()  # the group may just have started
+        group = self.group(name)
+        if group is None:
+            return
+        self.history.add(rec.StopPlanned(group.client, at_s=self.clock.now_s()))
+        stats = self.timeline.clients[group.client]
+        patience_s = STALL_S + stats.interval_s
+        give_up_s = self.clock.now_s() + patience_s
+        # The reply to a new client's first write may be on its way.
+        while not stats.successes + stats.failures and self.clock.now_s() < give_up_s:
+            await self.clock.sleep(TICK_S)
+        if stats.is_served_since(self.clock.now_s() - patience_s):
+            await self._read_back([group.client])
+
+    async def finish(self, *, interrupted: bool = False) -> None:
+        """Stop the clients, and record the final evidence: the stored data, the last facts and the array's journal."""
+        await self._stop_clients()
+        self.history.add(rec.RunEnded(interrupted, at_s=self.clock.now_s()))
+        if retired := self.timeline.retired_clients():
+            self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it")
+        with self._waiting_for("the acknowledged writes to be read back"):
+            gone = self.timeline.removed | retired
+            await self._read_back([client for client in self.timeline.clients if client not in gone])
+            await self.catch_up()
+        for unmeasured in filter(None, self._unmeasured()):
+            self.note(f"{listed(unmeasured)}: not running, so not checked")
+
+    async def verdict(self) -> RunVerdict:
+        """Judge the history, after `finish`. Raises Failure if it could not be written."""
+        verdict = await self._judge()
+        if verdict.context is not None and verdict.context.vm and not verdict.context.why:
+            await self.explain(verdict.context.vm)
+            verdict = await self._judge()
+        return verdict
