@@ -7,7 +7,7 @@ and can check more.
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -62,12 +62,16 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
 
 @dataclass(frozen=True, slots=True)
 class NamedExtent:
-    """The blocks from `first` up to `end` of a shared volume, which hold a disk's anchor and base layer."""
+    """The blocks from `first` up to `end` of a shared volume, which hold a disk's anchor and base layer.
+
+    It is known to be there after the first `since` commands to its LUN. Earlier, its blocks may have had other uses.
+    """
 
     name: str
     lun: LunId
     first: int
     end: int
+    since: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +93,11 @@ class ArrayLayout:
     extents: tuple[NamedExtent, ...]
     held: tuple[HeldExtent, ...] = ()
 
+    @property
+    def luns(self) -> set[LunId]:
+        """The LUNs that have a disk or a volume."""
+        return {*self.group_luns, *self.volumes}
+
 
 def array_layout(definition: ClusterDefinition, held: Iterable[HeldExtent] = ()) -> ArrayLayout:
     """Return the layout of a cluster, with those of the `held` extents that lie on its volumes."""
@@ -108,99 +117,135 @@ def array_layout(definition: ClusterDefinition, held: Iterable[HeldExtent] = ())
 
 @dataclass(slots=True)
 class _Extent:
-    """An extent and its latest claim. `claimed_at` is a position in the journal."""
+    """An extent and its latest claim. Only one with a `name` has a known end. `claimed_at` counts commands."""
 
-    name: str
     first: int
-    end: int
-    differencing: bool = False
+    name: str = ""
+    end: int = MAX_LUN_BLOCKS
     claimant: NodeId | None = None
     claimed_at: int = 0
     has_written: bool = False
 
 
 class _Volume:
-    """Follows the claims on one shared volume."""
+    """Follows the claims on one shared volume. `differencing` has the first blocks of its differencing layers."""
 
-    def __init__(self, name: str, named: Iterable[NamedExtent], other_starts: Iterable[int]) -> None:
-        self._named = {extent.first: _Extent(extent.name, extent.first, extent.end) for extent in named}
-        self._named_starts = sorted(self._named)
-        self._starts = sorted({*self._named, *other_starts})
-        # The length of any other extent is not recorded, so it is taken to reach the next one.
-        others = {at: _Extent(f"the extent at block {at} of {name}", at, MAX_LUN_BLOCKS) for at in self._starts}
-        self._extents = others | self._named
+    def __init__(self, lun: LunId, layout: ArrayLayout, differencing: set[int]) -> None:
+        self.differencing = differencing
+        self._name = layout.volumes[lun]
+        self._position = 0
+        self._starts: list[int] = []
+        self._extents: dict[int, _Extent] = {}
         self._latest_claims: dict[NodeId, int] = {}
-
-    def extent_at(self, lba: int) -> _Extent | None:
-        for starts in (self._named_starts, self._starts):
-            index = bisect.bisect_right(starts, lba)
-            if index and lba < self._extents[starts[index - 1]].end:
-                return self._extents[starts[index - 1]]
-        return None
-
-    def write(self, position: int, node: NodeId, lba: int) -> str:
-        """Process a write. Return how it breaks the rule, or ""."""
-        extent = self.extent_at(lba)
-        if extent is None:
-            return f"the write of node {node} is in no VM's extent"
-        is_claim = lba == extent.first
-        has_newer_anchor = extent.claimant is not None and self._latest_claims.get(node, 0) > extent.claimed_at
-        if is_claim:
-            self._latest_claims[node] = position
-        if is_claim or (extent.claimant != node and extent.differencing and has_newer_anchor):
-            extent.claimant = node
-            extent.claimed_at = position
-        if extent.claimant == node:
-            extent.has_written = not is_claim
-        elif extent.has_written or extent.claimant is None:
-            return f"node {node} wrote to {extent.name}, which node {extent.claimant} has claimed"
-        return ""
-
-
-def _volumes(executed: Iterable[ExecutedCommand], layout: ArrayLayout) -> dict[LunId, _Volume]:
-    """Return each volume with all extents that it ever had, and with the claims that were held at the start."""
-    starts = {(held.lun, held.first) for held in layout.held}
-    bitmaps = set()
-    for row in executed:
-        if row.command == "COMPARE AND WRITE":
-            starts.add((row.lun, row.lba))
-        elif row.command == "ORWRITE":
-            bitmaps.add((row.lun, row.lba))
-    volumes = {}
-    for lun, name in layout.volumes.items():
         named = (extent for extent in layout.extents if extent.lun == lun)
-        volumes[lun] = _Volume(name, named, (first for other, first in starts if other == lun))
-    for held in layout.held:
-        if (extent := volumes[held.lun].extent_at(held.first)) is not None:
-            extent.claimant = held.node
-            extent.differencing = held.differencing
-    for lun, lba in bitmaps:
-        if lun in volumes and (extent := volumes[lun].extent_at(lba)) is not None:
-            extent.differencing = True
-    return volumes
+        self._coming = sorted(named, key=lambda extent: -extent.since)
+        for held in layout.held:
+            if held.lun == lun:
+                self._extent_from(held.first).claimant = held.node
+            if held.lun == lun and held.differencing:
+                differencing.add(held.first)
+
+    def _extent_from(self, first: int) -> _Extent:
+        if first not in self._extents:
+            bisect.insort(self._starts, first)
+            self._extents[first] = _Extent(first)
+        return self._extents[first]
+
+    def _add_named(self, named: NamedExtent) -> None:
+        extent = self._extent_from(named.first)
+        extent.name = named.name
+        extent.end = named.end
+        for first in [first for first in self._starts if named.first < first < named.end]:
+            self._starts.remove(first)
+            del self._extents[first]
+
+    def _extents_at(self, lba: int) -> Iterator[_Extent]:
+        """Yield the extents that may have a block, nearest first.
+
+        Nothing records that an extent was freed. So one of unknown length may cover all that were claimed before it.
+        """
+        newest = -1
+        for first in reversed(self._starts[: bisect.bisect_right(self._starts, lba)]):
+            extent = self._extents[first]
+            if lba < extent.end and extent.claimed_at > newest:
+                yield extent
+            if extent.name:
+                return
+            newest = max(newest, extent.claimed_at)
+
+    def execute(self, row: ExecutedCommand) -> str:
+        """Process the LUN's next command. Return how it breaks the rule, or ""."""
+        while self._coming and self._coming[-1].since <= self._position:
+            self._add_named(self._coming.pop())
+        self._position += 1
+        if row.command not in WRITES:
+            return ""
+        key = ReservationKey.decode(row.key) if row.key is not None else None
+        if key is None:
+            problem = f"{row.command} of {row.initiator} was executed without a registered cluster key"
+        else:
+            problem = "" if key.node == NO_NODE else self._write(row, key.node)
+        return problem and f"{self._name}, block {row.lba}: {problem}"
+
+    def _write(self, row: ExecutedCommand, node: NodeId) -> str:
+        extents = list(self._extents_at(row.lba))
+        is_named = bool(extents) and bool(extents[0].name)
+        is_claim = row.lba == extents[0].first if is_named else row.command == "COMPARE AND WRITE"
+        if is_claim:
+            self._claim(self._extent_from(row.lba), node)
+            self._latest_claims[node] = self._position
+            return ""
+        if not extents:
+            return f"the write of node {node} is in no VM's extent"
+        if row.command == "ORWRITE":
+            self.differencing.update(extent.first for extent in extents)
+        if any(self._accepts(extent, node) for extent in extents):
+            return ""
+        name = extents[0].name or f"the extent at block {extents[0].first} of {self._name}"
+        return f"node {node} wrote to {name}, which node {extents[0].claimant} has claimed"
+
+    def _claim(self, extent: _Extent, node: NodeId) -> None:
+        extent.claimant = node
+        extent.claimed_at = self._position
+        extent.has_written = False
+
+    def _accepts(self, extent: _Extent, node: NodeId) -> bool:
+        """Process a write to an extent, and return True if the node may send it."""
+        if extent.claimant is None:
+            return False
+        has_newer_anchor = self._latest_claims.get(node, 0) > extent.claimed_at
+        if extent.claimant != node and extent.first in self.differencing and has_newer_anchor:
+            self._claim(extent, node)
+        if extent.claimant == node:
+            extent.has_written = True
+            return True
+        return not extent.has_written
 
 
 def one_writer_per_extent(executed: Iterable[ExecutedCommand], layout: ArrayLayout) -> list[str]:
     """Check that no extent is written before it is claimed, or by another node once the claimant has written to it.
 
-    A claim is a write to the extent's first block. `executed` is iterated twice.
+    A claim is a COMPARE AND WRITE, or any write to the first block of a named extent. `executed` is iterated twice.
 
     A new owner claims only a disk's anchor, and the array's journal does not show to which disk a differencing layer
     belongs. Such a layer, known by the ORWRITE to its bitmap, therefore passes to a writer with any newer claim there.
     """
     if not layout.volumes:
         return []
-    volumes = _volumes(executed, layout)
+    differencing: dict[LunId, set[int]] = {lun: set() for lun in layout.volumes}
+    _follow_claims(executed, layout, differencing)  # a layer is written before its bitmap shows what it is
+    return _follow_claims(executed, layout, differencing)
+
+
+def _follow_claims(
+    executed: Iterable[ExecutedCommand], layout: ArrayLayout, differencing: Mapping[LunId, set[int]]
+) -> list[str]:
+    volumes = {lun: _Volume(lun, layout, differencing[lun]) for lun in layout.volumes}
     found: list[str] = []
-    for position, row in enumerate(executed, 1):
-        if row.lun not in volumes or row.command not in WRITES or len(found) >= MAX_VIOLATIONS:
-            continue
-        key = ReservationKey.decode(row.key) if row.key is not None else None
-        where = f"{layout.volumes[row.lun]}, block {row.lba}"
-        if key is None:
-            found.append(f"{where}: {row.command} of {row.initiator} was executed without a registered cluster key")
-        elif key.node != NO_NODE and (problem := volumes[row.lun].write(position, key.node, row.lba)):
-            found.append(f"{where}: {problem}")
+    for row in executed:
+        problem = volumes[row.lun].execute(row) if row.lun in volumes else ""
+        if problem and len(found) < MAX_VIOLATIONS:
+            found.append(problem)
     return found
 
 

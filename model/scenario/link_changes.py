@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import US_PER_MS, NodeId
 from model.links.impairment import Impairment
 from model.links.names import link_names, separated_guests
 from model.links.table import Hop, LinkKind, LinkRule, unexpired
@@ -92,8 +92,8 @@ def fault_of(cluster: ClusterDefinition, rule: LinkRule) -> CutLinks | DegradeLi
         duplicate=_amount(100 * unscaled.duplication, "%"),
         rate=_amount(unscaled.bytes_per_s / 125, "kbit"),
         mtu=unscaled.max_bytes,
-        duration=_amount(unscaled.lasts_us, "us"),
-        every=_amount(unscaled.every_us, "us"),
+        duration=_amount(unscaled.lasts_us / US_PER_MS, "ms"),
+        every=_amount(unscaled.every_us / US_PER_MS, "ms"),
     )
 
 

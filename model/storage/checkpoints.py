@@ -97,6 +97,21 @@ class CheckpointTree(Value):
                 return checkpoint
         return None
 
+    def common_ancestor(self, checkpoint_id: int) -> int:
+        """Return the latest checkpoint from which both the VM and this checkpoint have continued, or 0.
+
+        It may be that checkpoint itself. A restore keeps what was written before it.
+        """
+        parents = {checkpoint.id: checkpoint.parent for checkpoint in self.checkpoints}
+        ancestors = {NO_CHECKPOINT}
+        current = self.current
+        while current not in ancestors:
+            ancestors.add(current)
+            current = parents.get(current, NO_CHECKPOINT)
+        while checkpoint_id not in ancestors:
+            checkpoint_id = parents.get(checkpoint_id, NO_CHECKPOINT)
+        return checkpoint_id
+
     def subtree(self, root: Checkpoint) -> tuple[Checkpoint, ...]:
         """Return a checkpoint and its descendants."""
         found = {root.id: root}

@@ -31,12 +31,13 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults.vm_faults import floating_holder, without_application
 from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.judged_run import JudgedRun, judged_run
+from orchestrator.recording.process_faults import process_faults
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.recording.schedule import FaultSchedule
-from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
 from runs.recording.recorder import RecorderOptions
+from runs.recording.visible_faults import link_fault
 from runs.verdict.application import FAILS_OVER
 from runs.verdict.availability import ACCOUNTED
 from runs.verdict.judge import RunVerdict

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from hvcluster.v1 import san_pb2
-from model.cluster.vocabulary import NO_NODE, LunId
+from model.cluster.vocabulary import NO_NODE
 from model.errors import Exit, Failure
 from model.history.invariants import TAKES, WRITES, ArrayLayout, HeldExtent, array_layout
 from model.storage.disk_format import newest_slot
@@ -16,6 +16,8 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.observe.tables import array_status
 from orchestrator.operate.storage.lun_blocks import read_blocks
 from orchestrator.operate.storage.vm_disk import session
+from orchestrator.waiting import RealClock
+from runs.recording.array import RecordedArray
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
 from runtime.rpc import channels
@@ -26,15 +28,12 @@ class ArrayEvidence:
 
     def __init__(self, observers: Sequence[Observer], history: HistoryFile) -> None:
         self._observers = observers
-        self._history = history
         self._next = 1
         self._reading = asyncio.Lock()
         self._held: list[HeldExtent] = []
         self._start_error = ""
         self._error = ""
-        self._latest_layouts: dict[LunId, ArrayLayout] = {}
-        """The latest layout that had each LUN, until the LUN's release is recorded."""
-        self._follow_layouts()
+        self._array = RecordedArray(history, RealClock(), self._layouts())
 
     async def skip_earlier(self) -> None:
         """Start at the journal's present end. The claims that are in force now take the place of its earlier rows."""
@@ -59,11 +58,10 @@ class ArrayEvidence:
             return
         try:
             async with self._reading:
-                released = self._follow_layouts()
+                layouts = self._layouts()
                 async for rows in self._observers[rec.HOSTS].journal_chunks(self._next):
                     self._record(rows)
-                for lun in released:  # only now does the history have all its commands
-                    self._history.add(rec.LunReleased(lun, self._latest_layouts.pop(lun)))
+                self._array.follow(layouts)  # only now does the history have all earlier commands
         except Failure as error:
             self._error = error.text
         else:
@@ -72,24 +70,16 @@ class ArrayEvidence:
     def _layouts(self) -> tuple[ArrayLayout, ...]:
         return tuple(array_layout(observer.driver.definition, self._held) for observer in self._observers)
 
-    def _follow_layouts(self) -> list[LunId]:
-        """Remember where the disks and volumes are, and return the LUNs that they have left."""
-        in_use: dict[LunId, ArrayLayout] = {}
-        for layout in self._layouts():
-            in_use |= dict.fromkeys((*layout.group_luns, *layout.volumes), layout)
-        self._latest_layouts |= in_use
-        return [lun for lun in self._latest_layouts if lun not in in_use]
-
     def _record(self, rows: Sequence[san_pb2.SanJournalRow]) -> None:
         commands = tuple(row for row in array_status.executed(rows) if row.command in (*WRITES, *TAKES))
         rejected = sum(map(array_status.is_write, array_status.conflicts(rows)))
-        self._history.add(rec.CommandsExecuted(commands, rejected, missed=rows[0].sequence - self._next))
+        self._array.add(commands, rejected, missed=rows[0].sequence - self._next)
         self._next = rows[-1].sequence + 1
 
     async def finish(self) -> None:
         """Record the last rows, and where the clusters' disks are."""
         await self.catch_up()
-        self._history.add(rec.ArrayJournalRead(self._layouts(), self._start_error or self._error))
+        self._array.finish(self._start_error or self._error)
 
 
 async def _held_extents(observer: Observer, snapshot: Snapshot) -> list[HeldExtent]:

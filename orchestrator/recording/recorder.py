@@ -30,7 +30,7 @@ from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
 from runs.recording.groups import guest_node_names
 from runs.recording.limits import STALL_S
-from runs.recording.recorder import TICK_S, Recorder, RecorderOptions, ShownWait
+from runs.recording.recorder import POLL_S, TICK_S, Recorder, RecorderOptions, ShownWait
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
 from runs.verdict.judge import RunVerdict, judge
@@ -42,7 +42,6 @@ from .group_clients import GroupClients
 MIN_INTERVAL_S: Final = 0.1
 MAX_REQUESTS_PER_S: Final = 50
 """The default limit for all clients together, so that they do not starve a large lab."""
-POLL_S: Final = 0.5
 STALLED_S: Final = 0.2
 """A stall this long means that the machine is too busy for 100 ms heartbeats."""
 BUSY_CPU_PERCENT: Final = 90.0

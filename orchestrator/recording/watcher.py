@@ -18,22 +18,15 @@ from model.scenario.faults import CutGuestPower, KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
 from runs.verdict import records as rec
 from runs.verdict.timeline import GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
 from .cluster_evidence import ClusterEvidence
-from .recorder import POLL_S as CLUSTER_POLL_S
+from .process_faults import own_disconnection, process_fault, process_faults
 from .recorder import RunRecorder
 from .schedule import FaultSchedule
-from .visible_faults import (
-    VisibleFault,
-    link_fault,
-    own_disconnection,
-    process_fault,
-    process_faults,
-    stopped_group,
-)
 
 POLL_S: Final = 0.2
 
@@ -176,7 +169,7 @@ class FaultWatcher:
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
                 if group is not None and condition is not None and not condition.wanted:
-                    yield stopped_group(group, followed.client)
+                    yield stopped_group(followed, is_paused=group.paused)
 
     async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""
@@ -225,20 +218,13 @@ class FaultWatcher:
             self.schedule.action(repair)
 
     def _notice_recovery(self) -> None:
-        """Record that the lab is healthy again, so that old faults do not account for a new outage."""
-        timeline = self._recorder.timeline
-        if self._active or not timeline.recovering_faults():
-            return
-        observed_s = timeline.last_change_s + 2 * CLUSTER_POLL_S
-        if time.monotonic() < observed_s or timeline.unserved_since(observed_s):
-            return
-        if not any(cluster.snapshot.unhealthy() for cluster in self._recorder.clusters):
-            self._recorder.history.add(rec.RecoveryEnded(timeline.last_change_s, awaited=False))
+        clusters = self._recorder.clusters
+        if not self._active:
+            self._recorder.notice_recovery(lambda: not any(cluster.snapshot.unhealthy() for cluster in clusters))
 
 
 def _guest_node_faults(cluster: ClusterEvidence) -> Iterator[VisibleFault]:
     """Yield the guest nodes that have stopped. One that hangs counts as running until its VM is reset."""
     for member in cluster.snapshot.members:
         for fault in process_faults(cluster.snapshot.definition, [member] if member.node else []):
-            since_us = cluster.silent_since_us.get(member.node)
-            yield VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact, since_us=since_us)
+            yield nested_node_fault(fault, cluster.silent_since_us.get(member.node))

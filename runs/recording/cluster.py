@@ -9,7 +9,7 @@ from model.links.table import LinkRule
 from model.status.health import LabState
 from runs.clock import Clock
 from runs.verdict import records as rec
-from runs.verdict.history import History
+from runs.verdict.history import RunHistory
 
 from .conditions import GroupConditions, lost_hosts, why_blocked
 from .groups import FollowedGroups
@@ -18,7 +18,7 @@ from .groups import FollowedGroups
 class RecordedCluster:
     """One cluster of a run. `conditions` has the latest condition of each client's group."""
 
-    def __init__(self, number: int, clients: FollowedGroups, history: History, clock: Clock) -> None:
+    def __init__(self, number: int, clients: FollowedGroups, history: RunHistory, clock: Clock) -> None:
         self.number = number
         self.clients = clients
         self.conditions: dict[str, rec.GroupCondition] = {}

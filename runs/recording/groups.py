@@ -55,9 +55,9 @@ class FollowedGroups:
         return [role.name for role in roles if role.key not in self.groups]
 
     def _removed(self, cluster: ClusterDefinition) -> list[FollowedGroup]:
-        """Return the groups whose clients must end. A role with another service needs another client."""
-        services = {role.key: role.service for role in cluster.groups}
-        return [group for key, group in self.groups.items() if (key, group.role.service) not in services.items()]
+        """Return the groups whose clients must end. A group with another service or disk needs another client."""
+        present = {_what_is_served(role) for role in cluster.groups}
+        return [group for group in self.groups.values() if _what_is_served(group.role) not in present]
 
     def _may_have_client(self, role: Role) -> bool:
         if self._choice.only is not None:
@@ -87,6 +87,10 @@ def guest_node_names(clusters: Sequence[ClusterDefinition]) -> set[str]:
 def disk_identity(role: Role) -> str:
     """Return what stays the same when another group takes the disk. A role's disk gets a new id, but never moves."""
     return f"LUN {role.disk.lun}" if role.resources else f"virtual disk {role.disk.id}"
+
+
+def _what_is_served(role: Role) -> tuple[str, str, str]:
+    return role.key, role.service, disk_identity(role)
 
 
 def free_name(name: str, taken: Collection[str]) -> str:

@@ -21,7 +21,7 @@ from model.status.health import summarize
 from runs.clock import Clock
 from runs.verdict import records as rec
 from runs.verdict.failovers import OwedFailover
-from runs.verdict.history import History
+from runs.verdict.history import RunHistory
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.timeline import RunTimeline
 
@@ -30,6 +30,8 @@ from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
 from .limits import STALL_S
 
+POLL_S: Final = 0.5
+"""How often a recorder looks at each cluster."""
 TICK_S: Final = 0.05
 REPORT_EVERY_S: Final = 10.0
 
@@ -75,7 +77,7 @@ class _UnseenWait:
 class Recorder(ABC):
     """Records one run. A subclass sets `history` and calls `_record_start`. `clusters` has the host cluster first."""
 
-    history: History
+    history: RunHistory
     clusters: Sequence[RecordedCluster]
 
     def __init__(self, clock: Clock, options: RecorderOptions, progress: Callable[[str], None] | None = None) -> None:
@@ -122,6 +124,10 @@ class Recorder(ABC):
     def _waiting_for(self, goal: str) -> contextlib.AbstractContextManager[ShownWait]:
         """Tell the user about a wait that takes real time."""
         return contextlib.nullcontext(_UnseenWait())
+
+    def _unreadable_clients(self) -> set[str]:
+        """Return the clients whose groups a step has stopped, so that they cannot be read back at the end."""
+        return self.timeline.retired_clients()
 
     async def _judge(self) -> RunVerdict:
         return judge(self.history)
@@ -181,6 +187,19 @@ class Recorder(ABC):
     def end_fault(self, number: int, no_effect: str = "", *, age_s: float = 0.0) -> None:
         """Record a `FaultEnded` for the moment `age_s` ago."""
         self.history.add(rec.FaultEnded(number, no_effect, at_s=self.clock.now_s() - age_s))
+
+    def notice_recovery(self, is_healthy: Callable[[], bool]) -> None:
+        """Record that the lab is healthy again, so that old faults do not account for a new outage.
+
+        Call it while no fault is in force.
+        """
+        timeline = self.timeline
+        now_s = self.clock.now_s()
+        if not timeline.recovering_faults():
+            return
+        observed_s = timeline.last_change_s + 2 * POLL_S
+        if now_s >= observed_s and not timeline.unserved_since(observed_s) and is_healthy():
+            self.history.add(rec.RecoveryEnded(timeline.last_change_s, awaited=False, at_s=now_s))
 
     def group(self, name: str) -> FollowedGroup | None:
         """Return the VM or role with this name, if it has a client."""
@@ -277,7 +296,7 @@ class Recorder(ABC):
         """Stop the clients, and record the final evidence: the stored data, the last facts and the array's journal."""
         await self._stop_clients()
         self.history.add(rec.RunEnded(interrupted, at_s=self.clock.now_s()))
-        if retired := self.timeline.retired_clients():
+        if retired := self._unreadable_clients():
             self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it")
         with self._waiting_for("the acknowledged writes to be read back"):
             gone = self.timeline.removed | retired

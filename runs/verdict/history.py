@@ -20,7 +20,7 @@ _RECORDS: Final[tuple[type[HistoryRecord], ...]] = get_args(HistoryRecord)
 _DECODER: Final[msgspec.json.Decoder[HistoryRecord]] = msgspec.json.Decoder(HistoryRecord)
 
 
-class History:
+class RunHistory:
     """A history in memory, which suits the short runs of the simulator. It can be iterated any number of times."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class History:
         return iter(self._records)
 
 
-class HistoryFile(History):
+class HistoryFile(RunHistory):
     """A history that keeps no record in memory.
 
     Without a `path`, the file has no name, so that even a killed run leaves nothing behind.

@@ -113,12 +113,14 @@ def _chain_problem(before: rec.StoredValue, record: rec.StoredValue) -> str:
 def compare_writes(history: Iterable[rec.HistoryRecord]) -> dict[str, ReadBackResult]:
     """Return the result for each client that writes."""
     read_backs: dict[str, _ReadBack] = {}
+    restores: list[rec.WritesDiscarded] = []
     with contextlib.closing(sqlite3.connect("")) as database:
         database.executescript(_SCHEMA)
         for record in history:
             match record:
                 case rec.RequestEnded() if record.value:
                     is_acknowledged = record.outcome is rec.RequestOutcome.ACKNOWLEDGED
+                    is_acknowledged &= not _was_discarded(record, restores)
                     row = (record.client, record.value, record.sequence, record.at_s, is_acknowledged)
                     database.execute("insert into written values (?, ?, ?, ?, ?)", row)
                 case rec.ClientStarted(kind=rec.ClientKind.WRITER):
@@ -127,6 +129,7 @@ def compare_writes(history: Iterable[rec.HistoryRecord]) -> dict[str, ReadBackRe
                 case rec.GroupRemoved():
                     database.execute("insert into removed values (?)", (record.client,))
                 case rec.WritesDiscarded():
+                    restores.append(record)
                     statement = "update written set acknowledged = false where client = ? and sequence > ?"
                     database.execute(statement, (record.client, record.after))
                 case rec.ReadBackBegan():
@@ -142,6 +145,12 @@ def compare_writes(history: Iterable[rec.HistoryRecord]) -> dict[str, ReadBackRe
                 case _:
                     pass
         return {client: _compare(database, client, read_back) for client, read_back in read_backs.items()}
+
+
+def _was_discarded(write: rec.RequestEnded, restores: Iterable[rec.WritesDiscarded]) -> bool:
+    """Return True if a restore has overtaken the reply to a write, as when the VM's old host was frozen."""
+    own = (restore for restore in restores if restore.client == write.client)
+    return any(write.sent_s < restore.at_s and write.sequence > restore.after for restore in own)
 
 
 def _compare(database: sqlite3.Connection, client: str, read_back: _ReadBack) -> ReadBackResult:

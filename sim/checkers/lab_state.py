@@ -33,13 +33,18 @@ def _running(world: CheckedWorld) -> list[Machine]:
 
 def lab_state(world: CheckedWorld, client_errors: Mapping[str, str]) -> health.LabState:
     """Return the state of one simulated cluster, with the given result of a client check."""
+    return health.LabState(cluster_view(world), stopped_processes(world), world.array.alive, client_errors)
+
+
+def stopped_processes(world: CheckedWorld) -> dict[str, str]:
+    """Return the state of each process that is "dead" or "frozen", by its name."""
     machines, running = world.machines.values(), _running(world)
     services = {f"bus-{name}": alive for name, alive in world.network.buses.items()} | {"san": world.array.alive}
     if world.definition.file_witness is not None:
         services["witness"] = world.share.server not in world.share.dead
     stopped = {name: "dead" for name, alive in services.items() if not alive}
     stopped |= {machine.name: "frozen" if machine.alive else "dead" for machine in machines if machine not in running}
-    return health.LabState(cluster_view(world), stopped, world.array.alive, client_errors)
+    return stopped
 
 
 def checked_state(world: CheckedWorld, run_until: Callable[[int], None]) -> health.LabState:

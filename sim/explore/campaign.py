@@ -115,9 +115,9 @@ def run_one(campaign: Campaign, seed: int) -> SeedResult:
     """Run one seed in the current process."""
     began = time.process_time()
     if campaign.nested:
-        verdict = run_nested(random_nested(seed, campaign.plan.minutes), seed).verdict
+        verdict = run_nested(random_nested(seed, campaign.plan.minutes), seed, judged=True).verdict
     else:
-        verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True)
+        verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True, judged=True)
     coverage = coverage_of(verdict.performed, verdict.facts)
     coverage.add_orders(verdict.counts)
     return SeedResult(

@@ -42,14 +42,18 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The inputs that determine a history: the lab, the seed and the faults in time order."""
+    """The inputs that determine a history: the lab, the seed and the faults in time order.
+
+    For `judged`, see `run_history`.
+    """
 
     plan: Plan
     seed: int
     schedule: tuple[ScheduledAction, ...]
+    judged: bool = False
 
     def run(self, *, keep_facts: bool = False) -> SeedVerdict:
-        return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts)
+        return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts, judged=self.judged)
 
     def size(self) -> str:
         """Describe the size of the history."""
@@ -132,7 +136,7 @@ class Shrinker:
             end = last + SETTLE_US
         minutes = min(history.plan.minutes, (end + 1) / US_PER_S / 60)
         schedule = tuple(scheduled for scheduled in history.schedule if scheduled.at_us <= end)
-        shorter = History(replace(history.plan, minutes=minutes), history.seed, schedule)
+        shorter = replace(history, plan=replace(history.plan, minutes=minutes), schedule=schedule)
         verdict = shorter.run()
         self.runs += 1
         if not verdict.ok and kind_of(verdict.broken) == self.kind:
@@ -173,7 +177,7 @@ class Shrinker:
             fault = _within(scheduled.action, nodes, vms, paths, networks)
             if fault is not None:
                 kept.append(replace(scheduled, action=fault))
-        return History(plan, self.best.seed, tuple(kept))
+        return replace(self.best, plan=plan, schedule=tuple(kept))
 
     def _closer(self) -> None:
         """Shorten the gaps between faults."""
@@ -187,7 +191,8 @@ class Shrinker:
                     moved = tuple(replace(s, at_us=s.at_us - (gap - shorter)) for s in schedule[at:])
                     plan = self.best.plan
                     minutes = max(plan.minutes - (gap - shorter) / US_PER_S / 60, 0.01)
-                    if self._try(History(replace(plan, minutes=minutes), self.best.seed, schedule[:at] + moved)):
+                    closer = replace(self.best, plan=replace(plan, minutes=minutes), schedule=schedule[:at] + moved)
+                    if self._try(closer):
                         break
 
 
@@ -282,7 +287,7 @@ class NestedShrinker:
         plan = replace(self.plan, hosts=replace(self.plan.hosts, minutes=minutes))
         hosts = [scheduled for guest, scheduled in schedule if not guest]
         guests = [scheduled for guest, scheduled in schedule if guest]
-        verdict = run_nested_history(plan, self.seed, hosts, guests)
+        verdict = run_nested_history(plan, self.seed, hosts, guests, judged=True)
         if verdict.verdict.ok or kind_of(verdict.verdict.broken) != self.kind:
             return False
         self.plan, self.found, self.schedule = plan, verdict, schedule

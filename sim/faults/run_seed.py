@@ -10,7 +10,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 
@@ -23,12 +23,15 @@ from model.scenario.actions import Action, Submit
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
 from model.scenario.scenario import OK
 from model.status.lun_survey import LunKind
+from runs.verdict.judge import RunVerdict
 from sim.checkers.core_groups import core_group_problems
 from sim.checkers.health import HealthChecker
 from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.checkers.space import SpaceChecker
 from sim.checkers.volume_access import VolumeAccessChecker
+from sim.history.comparison import disagreement, judge_seed, seed_recorder
+from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
 from .injector import DETECTION_MARGIN_US, FaultInjector, NoSuchTarget
@@ -55,12 +58,27 @@ class SeedVerdict:
     faults: dict[str, int] = field(default_factory=dict)
     facts: list[Fact] = field(default_factory=list)
     performed: tuple[ScheduledAction, ...] = ()
+    judged: RunVerdict | None = None
+    """The verdict on its history, if that was recorded and the checkers have passed the seed."""
+
+    def compare_with(self, recorder: SimulatedRecorder) -> None:
+        """Judge the history of a seed that the checkers have passed. The seed fails if the verdict disagrees."""
+        if self.ok:
+            self.judged = judge_seed(recorder)
+            self.broken = disagreement(self.judged)
+            self.ok = not self.broken
 
 
 class FaultPlayer:
-    """Injects a schedule's faults into a world, and repairs each one when its repair is due."""
+    """Injects a schedule's faults into a world, repairs each one when that is due, and tells `recorder` about both."""
 
-    def __init__(self, world: CheckedWorld, schedule: Iterable[ScheduledAction]) -> None:
+    def __init__(
+        self,
+        world: CheckedWorld,
+        schedule: Iterable[ScheduledAction],
+        recorder: SimulatedRecorder | None = None,
+    ) -> None:
+        self._recorder = recorder
         self.world = world
         self._injector = FaultInjector(world)
         self._due = [(scheduled.at_us, order, scheduled) for order, scheduled in enumerate(schedule)]
@@ -87,7 +105,7 @@ class FaultPlayer:
     def repair_all(self) -> None:
         """Discard the remaining faults and repair everything."""
         self._due = []
-        self._injector.inject(RepairAll())
+        self.inject(RepairAll())
 
     def repeat_creation(self, timeout_us: int) -> None:
         """Check that a repaired lab creates a working cluster, or says that it has one. Raises InvariantViolation."""
@@ -102,7 +120,7 @@ class FaultPlayer:
         has_database = any(machine.saved.snapshot for machine in world.machines.values())
         if has_database and injector.leader() is None and not world.checker.problems():
             return  # too many stores were wiped
-        injector.inject(Submit(op.NewCluster("Repeated"), retry=True))
+        self.inject(Submit(op.NewCluster("Repeated"), retry=True))
         while (injector.last_reply() is None or world.checker.problems()) and world.now < limit:
             world.run_for(US_PER_S)
         reply = injector.last_reply()
@@ -120,7 +138,7 @@ class FaultPlayer:
             if not survey.disks or leader is None or lun in leader.core.replica.database.catalogs.states:
                 continue
             addition = op.AddVolume if survey.kind is LunKind.VOLUME else op.AddDisk
-            injector.inject(Submit(addition(str(lun)), retry=True))
+            self.inject(Submit(addition(str(lun)), retry=True))
             while (injector.last_reply() is None or world.checker.problems()) and world.now < limit:
                 world.run_for(US_PER_S)
             missing = {disk.entry.disk.id for disk in survey.disks}
@@ -128,6 +146,11 @@ class FaultPlayer:
             if missing or world.checker.problems():
                 found = f"{injector.last_reply()}; {world.definition.catalog_problems}; {world.checker.problems()}"
                 raise world.violation(f"a new cluster does not get the disks on LUN {lun}: {found}")
+
+    def inject(self, action: Action) -> None:
+        """Inject an action now, without adding it to `performed`. Raises NoSuchTarget."""
+        with nullcontext() if self._recorder is None else self._recorder.injecting(action):
+            self._injector.inject(action)
 
     def _inject(self, at: int, scheduled: ScheduledAction) -> None:
         try:
@@ -149,7 +172,7 @@ class FaultPlayer:
         """Record a fault and then inject it, so that a replay also has a fault that violates an invariant at once."""
         self.performed.append(ScheduledAction(at, fault))
         try:
-            self._injector.inject(fault)
+            self.inject(fault)
         except NoSuchTarget:
             self.performed.pop()
             raise
@@ -201,9 +224,9 @@ def heal_limit_us(plan: Plan, schedule: Sequence[ScheduledAction] = ()) -> int:
     return HEAL_LIMIT_S * US_PER_S + int(waits_ms * properties.time_scale * US_PER_MS)
 
 
-def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False) -> SeedVerdict:
+def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False, judged: bool = False) -> SeedVerdict:
     """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
-    return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts)
+    return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts, judged=judged)
 
 
 @contextmanager
@@ -218,13 +241,19 @@ def infrequent_gc() -> Iterator[None]:
 
 
 @infrequent_gc()
-def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, keep_facts: bool = False) -> SeedVerdict:
-    """Simulate a lab with the given faults. The result is deterministic except for `wall_s`."""
+def run_history(
+    plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, keep_facts: bool = False, judged: bool = False
+) -> SeedVerdict:
+    """Simulate a lab with the given faults. The result is deterministic except for `wall_s`.
+
+    If `judged`, the run is also recorded like a real one, and fails if `runs.verdict` contradicts the checkers.
+    """
     began = time.perf_counter()
     world = CheckedWorld(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
     if plan.lab is not None:
         world.lun_sizes = {lun.id: lun.blocks for lun in plan.lab.luns}
-    play = FaultPlayer(world, schedule)
+    recorder = seed_recorder([world], seed) if judged else None
+    play = FaultPlayer(world, schedule, recorder)
     broken, healed = "", -1.0
     try:
         world.start()
@@ -261,7 +290,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
     counts = dict(world.checker.counts)
     counts["acknowledged"] = world.clients.acknowledged_count
     faults = dict(Counter(scheduled.action.category for scheduled in play.performed))
-    return SeedVerdict(
+    verdict = SeedVerdict(
         seed=seed,
         ok=not broken,
         broken=broken,
@@ -274,6 +303,9 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
         facts=world.facts if keep_facts else [],
         performed=tuple(play.performed),
     )
+    if recorder is not None:
+        verdict.compare_with(recorder)
+    return verdict
 
 
 def where(error: Exception) -> str:

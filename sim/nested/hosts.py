@@ -77,7 +77,7 @@ class HostedVm(SimulatedVm):
     def __init__(self, world: HostWorld, machine: Machine, effect: ef.StartVm) -> None:
         super().__init__(world, machine, effect)
         self.injected = SimulatedSystemDisk()
-        self._listener = world.listener
+        self._listener = world.vm_listener
 
     @property
     def machine(self) -> SimulatedHost:
@@ -129,7 +129,7 @@ class HostMachine(Machine):
     """A host whose VMs may contain guest nodes."""
 
     def __init__(self, world: HostWorld, node: NodeId) -> None:
-        self._listener = world.listener
+        self._listener = world.vm_listener
         self._hosts = world
         super().__init__(world, node, founded(world.definition, node, images_written=True))
 
@@ -198,7 +198,7 @@ class HostClients(Clients):
 
     def __init__(self, world: HostWorld, every_us: int) -> None:
         super().__init__(world, every_us)
-        self._listener = world.listener
+        self._listener = world.vm_listener
 
     def acknowledged(self, sim: VmInstance, ticket: int, sequence: int) -> None:
         if not self._listener.written(sim, ticket, sequence):
@@ -214,7 +214,7 @@ class HostWorld(CheckedWorld):
 
     def __init__(self, definition: ClusterDefinition, seed: int, listener: VmListener, append_every_us: int) -> None:
         super().__init__(definition, seed, append_every_us=append_every_us)
-        self.listener = listener
+        self.vm_listener = listener
         self.lun_blocks = JOURNAL_BLOCKS
         for node in definition.nodes:
             self.machines[node.id] = HostMachine(self, node.id)

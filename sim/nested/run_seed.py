@@ -19,6 +19,8 @@ from sim.checkers.lab import PartitionChecker
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import FaultPlayer, SeedVerdict, heal_limit_us, infrequent_gc, where
 from sim.faults.schedule import ScheduledAction
+from sim.history.comparison import seed_recorder
+from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
 from .labs import NestedPlan
@@ -48,13 +50,18 @@ class _Both:
     """Plays the host and guest schedules on one clock."""
 
     def __init__(
-        self, plan: NestedPlan, nested: NestedLab, hosts: Iterable[ScheduledAction], guests: Iterable[ScheduledAction]
+        self,
+        plan: NestedPlan,
+        nested: NestedLab,
+        hosts: Iterable[ScheduledAction],
+        guests: Iterable[ScheduledAction],
+        recorder: SimulatedRecorder | None,
     ) -> None:
         self.nested = nested
-        self.hosts = FaultPlayer(nested.hosts, hosts)
-        self.guests = FaultPlayer(nested.guests, guests)
+        self.hosts = FaultPlayer(nested.hosts, hosts, recorder)
+        self.guests = FaultPlayer(nested.guests, guests, recorder)
         self._array = FaultInjector(nested.guests) if plan.one_array else None
-        self._operator = FaultInjector(nested.hosts)
+        self._operator = FaultPlayer(nested.hosts, (), recorder)
         self._forwarded = 0
 
     def until(self, end_us: int) -> None:
@@ -103,20 +110,26 @@ class _Both:
                     self._operator.inject(BreakVm(node.name))
 
 
-def run_nested(plan: NestedPlan, seed: int) -> NestedVerdict:
+def run_nested(plan: NestedPlan, seed: int, *, judged: bool = False) -> NestedVerdict:
     """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
-    return run_nested_history(plan, seed, *plan.schedule(seed))
+    return run_nested_history(plan, seed, *plan.schedule(seed), judged=judged)
 
 
 @infrequent_gc()
 def run_nested_history(
-    plan: NestedPlan, seed: int, hosts: Iterable[ScheduledAction], guests: Iterable[ScheduledAction]
+    plan: NestedPlan,
+    seed: int,
+    hosts: Iterable[ScheduledAction],
+    guests: Iterable[ScheduledAction],
+    *,
+    judged: bool = False,
 ) -> NestedVerdict:
-    """Simulate a nested lab with the given faults."""
+    """Simulate a nested lab with the given faults. For `judged`, see `run_history`."""
     began = time.perf_counter()
     every_us = int(plan.guests.requests_every_s * US_PER_S)
     nested = NestedLab(plan.host_definition(), plan.guest_definition(), seed, every_us)
-    both = _Both(plan, nested, hosts, guests)
+    recorder = seed_recorder([nested.hosts, nested.guests], seed) if judged else None
+    both = _Both(plan, nested, hosts, guests, recorder)
     broken, healed = "", -1.0
     try:
         nested.start()
@@ -136,7 +149,10 @@ def run_nested_history(
         broken = str(error)
     except Exception as error:  # noqa: BLE001  report a crashing core like any other failure
         broken = f"seed {seed}, {nested.hosts.now / US_PER_S:.3f} s: a core failed: {where(error)}"
-    return _verdict(nested, both, seed, broken, healed, time.perf_counter() - began)
+    result = _verdict(nested, both, seed, broken, healed, time.perf_counter() - began)
+    if recorder is not None:
+        result.verdict.compare_with(recorder)
+    return result
 
 
 def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: float, wall_s: float) -> NestedVerdict:

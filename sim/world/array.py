@@ -48,7 +48,7 @@ class SimArray:
         """Previous contents of blocks with unflushed writes. A power loss may restore them."""
         self._performs: dict[type, Callable[[Any], None]] = {
             array_io.Respond: self._respond,
-            array_io.JournalEntry: world.watcher.journal,
+            array_io.JournalEntry: self._journal,
             array_io.WriteBlocks: self._write,
             array_io.ReadBlocks: self._read,
             array_io.FillBlocks: self._unmap,
@@ -159,6 +159,10 @@ class SimArray:
             perform = self._performs.get(type(effect))
             if perform is not None:  # the other effects are replies to management requests, which are not simulated
                 perform(effect)
+
+    def _journal(self, entry: array_io.JournalEntry) -> None:
+        self._world.listener.journal(entry)
+        self._world.watcher.journal(entry)
 
     def _respond(self, effect: array_io.Respond) -> None:
         link = self.links.get(effect.session)

@@ -15,7 +15,7 @@ from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import Result
 from node.core.disk.interface import ReadDisk, WriteDisk
-from node.core.interface.disk_tasks import DiskInstruction
+from node.core.interface.disk_tasks import DiskInstruction, NewLeaves
 from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.interface.events import Event
 from node.core.interface.messages import Heartbeat
@@ -94,6 +94,35 @@ class NodeProcess:
     @abstractmethod
     def scsi_completed(self, run_id: int, owner: VmInstance | None, token: int, result: Result) -> None:
         """Deliver a command's result to a VM, or to the node if `owner` is None. Do nothing if `run_id` is outdated."""
+
+
+class WorldListener:
+    """Learns what a history needs to know of a world, apart from the checkers. By default, every hook does nothing."""
+
+    def journal(self, entry: JournalEntry) -> None:
+        """Called when the array executes or rejects a command."""
+
+    def restoring(self, machine: NodeProcess, vm: VmInstance, restore: NewLeaves) -> None:
+        """Called before an instance restores a checkpoint, which an earlier instance may have done already."""
+
+    def layout_changed(self) -> None:
+        """Called when the groups, volumes or witness of the world's `definition` have changed."""
+
+
+class ClientListener:
+    """Learns what the clients of a world send and get. By default, every hook does nothing."""
+
+    def sent(self, ticket: int, name: str, payload: bytes, receiver: VmInstance | None, *, is_stale: bool) -> None:
+        """Called before a request leaves for `receiver`. If `is_stale`, it goes to the VM's previous host."""
+
+    def not_sent(self, name: str) -> None:
+        """Called when a client has no address for its VM."""
+
+    def succeeded(self, ticket: int, sequence: int) -> None:
+        """Called when a request is acknowledged. `sequence` is 0 for a real VM."""
+
+    def failed(self, ticket: int, error: str) -> None:
+        """Called when a request is refused, or does not reach its VM."""
 
 
 class Watcher:

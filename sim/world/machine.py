@@ -18,6 +18,7 @@ from model.values import replace
 from node.core.database.bootstrap import wiped
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
+from node.core.interface.disk_tasks import NewLeaves
 from node.core.interface.effects import saved_after
 from node.core.interface.routes import RoutingTable
 from node.core.interface.saved_state import SavedState
@@ -416,6 +417,8 @@ class Machine(SimulatedHost):
     def _start_vm(self, effect: ef.StartVm) -> None:
         assert effect.group not in self.vms, "an older VM of the group still runs here"
         sim = self.vms[effect.group] = self._switch_on(effect)
+        if effect.restore is not None:
+            self._world.listener.restoring(self, sim, effect.restore)
         self._world.watcher.vm_started(self, sim)
         sim.handle(gio.Boot())
 
@@ -425,6 +428,8 @@ class Machine(SimulatedHost):
     def _instruct_disks(self, effect: ef.InstructDisks) -> None:
         sim = self.vms.get(effect.group)
         if sim is not None and sim.fencing_token == effect.fencing_token:
+            if isinstance(effect.instruction, NewLeaves) and effect.instruction.restores:
+                self._world.listener.restoring(self, sim, effect.instruction)
             self._world.watcher.disks_instructed(self, sim, effect.instruction)
             sim.handle(effect.instruction)
 

@@ -17,7 +17,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, LunId
 from model.history.facts import Fact
 from model.values import Value
 
-from .interface import InvariantViolation, Watcher
+from .interface import InvariantViolation, Watcher, WorldListener
 from .links import SimulatedLinks
 
 LUN_BLOCKS = 2048  # 1 MiB, or about 2,000 journal records: more than a ten-minute run writes
@@ -62,6 +62,7 @@ class Simulation:
         self._order = 0
         self.facts: list[Fact] = []
         self.watcher = Watcher()
+        self.listener = WorldListener()
 
     def _time(self) -> int:
         return self.now
@@ -75,6 +76,7 @@ class Simulation:
             self.layout = layout
             self.definition = layout.apply_to(self.initial)
             self.disconnected = _disconnected(self.definition)
+            self.listener.layout_changed()
             self.watcher.layout_changed()
 
     def violation(self, what: str) -> InvariantViolation:

@@ -27,7 +27,7 @@ from node.core.vm.health import InjectedFaults
 from node.core.vm.vm_core import VmCore
 
 from .array import ArrayPath, SimArray
-from .interface import NodeProcess, VmInstance
+from .interface import ClientListener, NodeProcess, VmInstance
 from .network import SimulatedNetwork
 from .overwriter import Overwriter
 from .simulation import Simulation
@@ -378,6 +378,8 @@ class Clients:
     def __init__(self, world: Datacenter, every_us: int) -> None:
         self._world = world
         self._every_us = every_us
+        self.interval_s = every_us / US_PER_S
+        self.listener = ClientListener()
         self.serving: dict[str, tuple[FencingToken, NodeId]] = {}
         self._before: dict[str, tuple[FencingToken, NodeId]] = {}
         self._open: dict[int, OpenWrite] = {}
@@ -408,7 +410,7 @@ class Clients:
         self._world.after(self._every_us, self._append, group)
         before = self._before.get(group)
         if before is not None and self._world.random.random() < STALE:
-            self._send(group, *before)
+            self._send(group, *before, is_stale=True)
         else:
             self.write(group)
 
@@ -417,6 +419,8 @@ class Clients:
         if group in self.serving:
             self._unserved_since.setdefault(group, self._world.now)
             self._send(group, *self.serving[group], payload)
+        else:
+            self.listener.not_sent(group)
 
     def unserved_us(self, group: str) -> int:
         """Return for how long the VM's client has been writing without any acknowledgement."""
@@ -450,7 +454,8 @@ class Clients:
             if error:
                 check.errors[group] = error
         else:
-            self._close(ticket, acknowledged=True)  # a request to a real VM
+            self.listener.succeeded(ticket, 0)  # a request to a real VM
+            self._close(ticket, acknowledged=True)
 
     def end_check(self, check: ClientCheck) -> dict[str, str]:
         """Stop waiting, and return the error of each VM that has not passed the check."""
@@ -458,15 +463,26 @@ class Clients:
             self.checked(ticket, error=NO_REPLY)
         return check.errors
 
-    def _send(self, group: str, fencing_token: FencingToken, node: NodeId, payload: bytes = b"") -> None:
+    def _send(
+        self, group: str, fencing_token: FencingToken, node: NodeId, payload: bytes = b"", *, is_stale: bool = False
+    ) -> None:
         self._tickets += 1
         payload = payload or b"%d" % self._tickets
         self.request_count += 1
         self._open[self._tickets] = OpenWrite(group, payload, self._world.now)
-        if not self._world.hosts[node].cables.deliver(group, fencing_token, gio.Append(self._tickets, payload)):
-            del self._open[self._tickets]
+        receiver = self._world.hosts[node].vms.get(group)
+        self.listener.sent(self._tickets, group, payload, receiver, is_stale=is_stale)
+        self._deliver(self._tickets, fencing_token, node)
+
+    def _deliver(self, ticket: int, fencing_token: FencingToken, node: NodeId) -> None:
+        request = self._open[ticket]
+        host = self._world.hosts[node]
+        if not host.cables.deliver(request.group, fencing_token, gio.Append(ticket, request.payload)):
+            del self._open[ticket]
+            self.listener.failed(ticket, f"the connection to {host.name} failed")
 
     def acknowledged(self, sim: VmInstance, ticket: int, sequence: int) -> None:
+        self.listener.succeeded(ticket, sequence)
         request = self._close(ticket, acknowledged=True)
         if request is not None:
             self._world.watcher.acknowledged(sim, sequence, request.payload)
@@ -479,6 +495,7 @@ class Clients:
         elif ticket in self._checks:
             self.checked(ticket, error=refusal.reason)
         else:
+            self.listener.failed(ticket, refusal.reason)
             self._close(ticket, acknowledged=False)
 
     def _close(self, ticket: int, *, acknowledged: bool) -> OpenWrite | None:
@@ -497,9 +514,5 @@ class Clients:
         for ticket in self._held.pop(group, []):
             if ticket in self._checks:
                 self._send_check(group, ticket)
-            request = self._open.get(ticket)
-            if request is None or where is None:
-                continue
-            fencing_token, node = where
-            if not self._world.hosts[node].cables.deliver(group, fencing_token, gio.Append(ticket, request.payload)):
-                del self._open[ticket]
+            if ticket in self._open and where is not None:
+                self._deliver(ticket, *where)

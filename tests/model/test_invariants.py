@@ -90,3 +90,29 @@ def test_write_to_extent_claimed_by_another_node_is_reported() -> None:
     held = (HeldExtent(LunId(2), 1, NodeId(1)), HeldExtent(LunId(2), 30, NodeId(1), differencing=True))
     assert violations(write(1, 2), write(1, 31), write(2, 1), write(2, 32), held=held) == [], "claimed before the run"
     assert violations(write(1, 31), write(2, 32), held=held), "an earlier claim protects its extent too"
+
+
+def on_volume(node: int, lba: int, name: str = "WRITE") -> ExecutedCommand:
+    return replace(command(name, 5, node), lba=lba)
+
+
+def claim(node: int, lba: int) -> ExecutedCommand:
+    return on_volume(node, lba, "COMPARE AND WRITE")
+
+
+def volume_with(*extents: NamedExtent) -> ArrayLayout:
+    return ArrayLayout({}, {LunId(2): "Volume1"}, extents)
+
+
+def test_extent_may_have_been_longer_before_the_present_disk_got_it() -> None:
+    rows = [claim(1, 10), on_volume(1, 50), claim(2, 10), on_volume(2, 15)]
+    layout = volume_with(NamedExtent("D1", LunId(2), 10, 20, since=2))
+    assert one_writer_per_extent(rows, layout) == []
+    assert one_writer_per_extent([*rows, on_volume(2, 50)], layout), "the present disk ends before that block"
+
+
+def test_new_extent_may_cover_an_older_one_unless_that_is_known_to_be_in_use() -> None:
+    rows = [claim(1, 30), on_volume(1, 35), claim(2, 10), on_volume(2, 35)]
+    assert one_writer_per_extent(rows, volume_with()) == []
+    assert one_writer_per_extent(rows, volume_with(NamedExtent("D1", LunId(2), 30, 40)))
+    assert one_writer_per_extent([*rows, claim(1, 30), on_volume(1, 35), on_volume(2, 35)], volume_with())

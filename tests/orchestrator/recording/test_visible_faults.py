@@ -9,7 +9,8 @@ from model.scenario.faults import CutLinks, DegradeLinks, FaultImpact, LinkFault
 from model.scenario.link_changes import rules_after
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.recording.visible_faults import link_fault, process_faults
+from orchestrator.recording.process_faults import process_faults
+from runs.recording.visible_faults import link_fault
 from sim.faults.labs import Plan
 
 CLUSTER = Plan(3, 1).definition()
@@ -20,6 +21,7 @@ CLUSTER = Plan(3, 1).definition()
     [
         (DegradeLinks("HyperV-1", ("array",), delay="1ms", loss="1%", rate="100Mbit"), FaultImpact.NONE),
         (DegradeLinks("HyperV-1", ("array",), "out", delay="2s", duration="5s", every="1min"), FaultImpact.LASTING),
+        (DegradeLinks("HyperV-1", ("array",), delay="2s", duration="30min"), FaultImpact.LASTING),
         (CutLinks("HyperV-1", ("bus:A",)), FaultImpact.NONE),
         (CutLinks("HyperV-1", ("peers:HyperV-2",), "in"), FaultImpact.FAILOVER),
         (CutLinks("HyperV-1", ("network",)), FaultImpact.LASTING),

@@ -224,6 +224,19 @@ def test_restored_checkpoint_gives_up_only_the_later_writes() -> None:
         assert run.problems() == expected
 
 
+@pytest.mark.parametrize(("sent_after_s", "expected"), [(-0.2, {}), (0.2, {NO_LOSS: "failed"})])
+def test_restore_discards_a_write_whose_reply_comes_later_only_if_it_was_sent_before(
+    sent_after_s: float, expected: dict[str, str]
+) -> None:
+    run = after_a_failover()
+    run.add(rec.WritesDiscarded("D1", len(run.disk)))
+    sent_s = run.now_s + sent_after_s
+    run.now_s += 0.2
+    run.add(rec.RequestEnded("D1", sent_s, rec.RequestOutcome.ACKNOWLEDGED, "late", len(run.disk) + 1))
+    run.serve()
+    assert run.problems() == expected
+
+
 @pytest.mark.parametrize(
     ("record", "words"),
     [

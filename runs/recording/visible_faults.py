@@ -1,0 +1,64 @@
+"""The faults that can be seen in the state of a lab in any world, whoever has caused them, each with its step."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from model import operations as op
+from model.cluster.definition import ClusterDefinition
+from model.links.names import describe_effect, describe_links
+from model.links.table import LinkRule
+from model.scenario.actions import Action, Submit, describe_action
+from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
+from model.scenario.link_changes import fault_of
+from runs.verdict.timeline import GUEST_NODE
+
+from .groups import FollowedGroup
+
+
+@dataclass(frozen=True, slots=True)
+class VisibleFault:
+    """A fault, which its `text` identifies. Without a `step`, a scenario cannot express it."""
+
+    kind: str
+    text: str
+    impact: FaultImpact
+    step: Action | None = None
+    client: str = ""
+    change: tuple[str, str, str] | None = None
+    """The process, its new state and the network, if a container engine can tell when the fault began."""
+    since_us: int | None = None
+    """The wall time at which the fault began, if that is known to be earlier than its discovery."""
+
+    @staticmethod
+    def of(cluster: ClusterDefinition, step: Action, text: str = "") -> VisibleFault:
+        """Return the fault that a step causes. By default, its text is the step's."""
+        return VisibleFault(step.category, text or describe_action(step), step.takes_away(cluster).impact, step)
+
+    def is_ended_by(self, other: VisibleFault) -> bool:
+        """Return True if this fault froze the process that `other` has killed."""
+        return isinstance(self.step, FreezeProcess) and other.step == KillProcess(self.step.target)
+
+
+def is_watched(action: Action) -> bool:
+    """Return True if an action shows in the state of the lab. A run records any other as it injects it."""
+    return isinstance(action, Fault) and (action.IS_WATCHED or action.IS_REPAIR)
+
+
+def nested_node_fault(fault: VisibleFault, since_us: int | None = None) -> VisibleFault:
+    """Return the death or freeze of a guest cluster's node, which may only be the result of a fault of its host."""
+    return VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact, since_us=since_us)
+
+
+def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
+    """Return the fault for an entry in the lab's table of link faults."""
+    text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
+    return VisibleFault.of(cluster, fault_of(cluster, rule), text)
+
+
+def stopped_group(group: FollowedGroup, *, is_paused: bool) -> VisibleFault:
+    """Return the fault for a group that an operator has taken offline or paused. A renaming keeps its text."""
+    name = group.role.name
+    step = PauseGuests((name,)) if is_paused else Submit(op.Offline(name, "group"), retry=True)
+    text = f"pause {group.client}" if is_paused else f"take {group.client} offline"
+    return VisibleFault(step.category, text, FaultImpact.LASTING, step, group.client)

@@ -1,0 +1,45 @@
+"""Lists the faults that show in the state of a simulated cluster, as the watcher of a running lab does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from model.scenario.faults import BreakVm, FaultImpact, FreezeProcess, HideLun, HoldPath, KillProcess
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
+from runs.verdict.records import HOSTS
+from sim.checkers.lab_state import stopped_processes
+from sim.world.machine import Machine
+
+from .cluster import RecordedWorld
+
+
+def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
+    """Yield the faults that are in force."""
+    world = cluster.world
+    definition = world.definition
+    nodes = {machine.name: machine for machine in world.machines.values()}
+    for name, state in stopped_processes(world).items():
+        fault = VisibleFault.of(definition, FreezeProcess(name) if state == "frozen" else KillProcess(name))
+        yield nested_node_fault(fault) if cluster.number != HOSTS and name in nodes else fault
+    for rule in world.link_table.rules:
+        yield link_fault(definition, rule)
+    for lun in sorted(world.array.masked):
+        yield VisibleFault.of(definition, HideLun(lun))
+    for machine in nodes.values():
+        if machine.alive:
+            yield from _faults_on(cluster, machine)
+    for followed in cluster.clients.groups.values():
+        condition = cluster.conditions.get(followed.client)
+        if condition is not None and not condition.wanted:
+            group = cluster.state.cluster.group(followed.role.name)
+            yield stopped_group(followed, is_paused=group is not None and group.paused)
+
+
+def _faults_on(cluster: RecordedWorld, machine: Machine) -> Iterator[VisibleFault]:
+    """Yield the faults of a running host and of its VMs that last until something ends them."""
+    if any(path.held for path in machine.links.values()):
+        yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
+    for name, vm in machine.vms.items():
+        is_broken = vm.injected.hangs or vm.injected.failed or vm.injected.damage
+        if is_broken and (group := cluster.clients.named(name)) is not None:
+            yield VisibleFault(BreakVm.NAME, f"{group.client} is broken", FaultImpact.LASTING, client=group.client)

@@ -1,0 +1,146 @@
+"""The simulator writes the history of a real run, and the verdict on it agrees with the checkers."""
+
+from __future__ import annotations
+
+import pytest
+
+from model import operations as op
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import CutLinks, FreezeProcess, KillProcess, StartProcess, ThawProcess
+from model.storage.journal import lba_of
+from runs.verdict import records as rec
+from runs.verdict.availability import ACCOUNTED
+from runs.verdict.check import FAILED, PASSED
+from runs.verdict.judge import RunVerdict
+from runs.verdict.writers import ONE_WRITER
+from runs.verdict.writes import NO_LOSS
+from sim.checkers.lab import CheckedWorld
+from sim.faults.labs import Plan, disk_plan, random_plan
+from sim.faults.run_seed import FaultPlayer, run_history, run_seed
+from sim.faults.schedule import ScheduledAction
+from sim.history.comparison import judge_seed, seed_recorder
+from sim.history.recorder import SimulatedRecorder
+from sim.nested.labs import random_nested
+from sim.nested.run_seed import run_nested
+from sim.world.vm import Cables
+
+SMALL = Plan(nodes=3, vms=2, minutes=2, requests_every_s=1, profile="ws2012r2")
+FAILOVER: dict[int, Action] = {20: KillProcess("HyperV-1"), 45: StartProcess("HyperV-1")}
+
+
+def schedule(actions: dict[int, Action]) -> list[ScheduledAction]:
+    return [ScheduledAction(at_s * US_PER_S, action) for at_s, action in actions.items()]
+
+
+def recorded(actions: dict[int, Action], seconds: int = 70) -> tuple[CheckedWorld, SimulatedRecorder]:
+    world = CheckedWorld(SMALL.definition(), 1, append_every_us=US_PER_S)
+    recorder = seed_recorder([world], 1)
+    world.start()
+    FaultPlayer(world, schedule(actions), recorder).until(seconds * US_PER_S)
+    return world, recorder
+
+
+def outcomes(verdict: RunVerdict) -> dict[str, object]:
+    return {check.name: check.outcome for check in verdict.checks}
+
+
+@pytest.mark.parametrize(
+    "actions", [FAILOVER, {20: FreezeProcess("HyperV-1"), 45: ThawProcess("HyperV-1")}], ids=["kill", "freeze"]
+)
+def test_failover_passes_every_check_and_has_a_gap(actions: dict[int, Action]) -> None:
+    _, recorder = recorded(actions)
+    verdict = judge_seed(recorder)
+    assert verdict.outcome is PASSED, verdict.problems
+    assert [failover.client for failover in verdict.timeline.failovers()] == ["D1"]
+    assert [client for client, _ in verdict.timeline.gaps()] == ["D1"]
+
+
+def test_history_does_not_depend_on_the_real_clock() -> None:
+    first, second = (recorded(FAILOVER, seconds=30)[1] for _ in range(2))
+    judge_seed(first)
+    judge_seed(second)
+    assert list(first.history) == list(second.history)
+
+
+def test_write_that_is_missing_from_the_disk_is_lost() -> None:
+    world, recorder = recorded({}, seconds=30)
+    vm = next(machine.vms["D1"] for machine in world.machines.values() if "D1" in machine.vms)
+    (tree,) = vm.core.trees
+    last = recorder.timeline.clients["D1"].sequence
+    world.array.media[tree.lun].write(tree.base.data + lba_of(last), bytes(BLOCK_BYTES))
+    verdict = judge_seed(recorder)
+    assert outcomes(verdict)[NO_LOSS] is FAILED
+    assert verdict.read_backs["D1"].first_lost == last
+
+
+@pytest.mark.parametrize("stop", [{}, {25: Submit(op.PowerVm("D1", "turn-off"))}], ids=["running", "off"])
+def test_restore_discards_only_the_writes_after_its_checkpoint(stop: dict[int, Action]) -> None:
+    _, recorder = recorded(
+        {20: Submit(op.TakeCheckpoint("D1", "A")), 30: Submit(op.RestoreCheckpoint("D1", "A"))} | stop
+    )
+    assert judge_seed(recorder).read_backs["D1"].problems == ()
+    (discarded,) = (record for record in recorder.history if isinstance(record, rec.WritesDiscarded))
+    requests = (record for record in recorder.history if isinstance(record, rec.RequestEnded))
+    assert discarded.after == max(one.sequence for one in requests if one.client == "D1" and one.at_s < 20)
+
+
+def test_removed_vm_is_read_back_before_its_disk_is_erased() -> None:
+    _, recorder = recorded({20: Submit(op.RemoveVm("D1", force=True))}, seconds=40)
+    verdict = judge_seed(recorder)
+    assert verdict.timeline.removed == {"D1"}
+    assert verdict.read_backs["D1"].acknowledged > 0
+    assert {outcomes(verdict)[name] for name in (NO_LOSS, ONE_WRITER)} == {PASSED}
+
+
+def test_removed_vm_that_still_runs_does_not_serve_the_client_of_a_new_vm_with_its_name() -> None:
+    actions: dict[int, Action] = {
+        20: CutLinks("HyperV-2", ("peers",)),
+        21: Submit(op.RemoveVm("D2", force=True), via="HyperV-1"),
+        22: Submit(op.AddVm("D2"), via="HyperV-1"),
+        24: Submit(op.Online("D2"), via="HyperV-1"),
+    }
+    _, recorder = recorded(actions, seconds=50)
+    verdict = judge_seed(recorder)
+    assert outcomes(verdict)[NO_LOSS] is not FAILED
+    assert verdict.read_backs["D2 (2)"].acknowledged > 0
+
+
+def test_outage_after_the_recovery_from_a_fault_fails_a_seed_that_the_checkers_pass(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def carries(cables: Cables, group: str) -> bool:
+        return group != "D2" or not 60 * US_PER_S < cables._datacenter.now < 70 * US_PER_S
+
+    assert run_history(SMALL, 1, schedule(FAILOVER), judged=True).ok
+    monkeypatch.setattr(Cables, "carries", carries)
+    assert run_history(SMALL, 1, schedule(FAILOVER)).ok
+    verdict = run_history(SMALL, 1, schedule(FAILOVER), judged=True)
+    assert not verdict.ok
+    assert ACCOUNTED in verdict.broken
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_recorder_changes_no_fact_of_a_random_seed_and_the_verdict_agrees(seed: int) -> None:
+    plan = random_plan(seed, Plan(minutes=1))
+    verdict = run_seed(plan, seed, keep_facts=True, judged=True)
+    assert verdict.broken == ""
+    assert verdict.facts == run_seed(plan, seed, keep_facts=True).facts
+    assert verdict.judged is not None
+    assert outcomes(verdict.judged)[ONE_WRITER] is PASSED
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_verdict_agrees_while_operators_move_and_replace_disks(seed: int) -> None:
+    assert run_seed(disk_plan(seed, minutes=1), seed, judged=True).broken == ""
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("seed", [1, 2])
+def test_recorder_changes_no_fact_of_a_nested_seed_and_the_verdict_agrees(seed: int) -> None:
+    plan = random_nested(seed, 1)
+    verdict = run_nested(plan, seed, judged=True).verdict
+    assert verdict.broken == ""
+    assert verdict.facts == run_nested(plan, seed).verdict.facts
