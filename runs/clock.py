@@ -22,6 +22,12 @@ class Clock(Protocol):
         ...
 
 
+class ShownWait(Protocol):
+    """A wait whose `reason` the user may see."""
+
+    reason: str
+
+
 def run_in_virtual_time(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Return the result of a coroutine that never suspends. Raises RuntimeError if it does."""
     try:

@@ -37,11 +37,6 @@ class JunitCase:
     notes: tuple[str, ...] = ()
 
 
-def scenario_case(name: str, problem: str, seconds: float, notes: tuple[str, ...]) -> JunitCase:
-    """Return the result of a scenario, which has passed if `problem` is ""."""
-    return JunitCase(name, JunitOutcome.FAILED if problem else JunitOutcome.PASSED, problem, seconds, notes)
-
-
 def format_junit(suite: str, cases: Sequence[JunitCase]) -> str:
     """Return a document with one test suite."""
     counts = Counter(case.outcome for case in cases)

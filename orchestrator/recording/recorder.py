@@ -28,9 +28,10 @@ from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
+from runs.clock import ShownWait
 from runs.recording.groups import guest_node_names
 from runs.recording.limits import STALL_S
-from runs.recording.recorder import POLL_S, TICK_S, Recorder, RecorderOptions, ShownWait
+from runs.recording.recorder import POLL_S, TICK_S, Recorder, RecorderOptions
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
 from runs.verdict.judge import RunVerdict, judge

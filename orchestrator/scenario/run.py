@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import secrets
 import tempfile
-import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -38,15 +37,16 @@ from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RunRecorder
 from runs.recording.groups import ClientChoice
 from runs.recording.recorder import RecorderOptions
+from runs.scenario.ending import end_steps
+from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
 from runs.verdict.judge import RunVerdict
-from runs.verdict.records import HOSTS, RecoveryEnded, StepsEnded
+from runs.verdict.records import HOSTS
 
 from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator
 from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
-from .replay import criteria_for
 from .running_lab import HEALTHY_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
@@ -258,14 +258,7 @@ async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, s
     hosts = recorder.clusters[HOSTS].observer
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
-    recorder.history.add(StepsEnded(len(scenario.steps), problem))
-    if not problem:
-        if recorder.timeline.began.criteria is not None:
-            await recorder.until_failed_over()  # the repair would hide a failover that does not happen
-        repaired_s = time.monotonic()
-        problem = await runner.recover()
-        await judged.watcher.poll()
-        recorder.history.add(RecoveryEnded(repaired_s, (problem,) if problem else ()))
+    problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)
     return await judged.conclude(has_waited=bool(problem))
 
 

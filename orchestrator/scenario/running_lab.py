@@ -11,15 +11,16 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.lab.lab import LAB_TIME_SCALE
 from model.scenario.actions import Action, describe_action
-from model.scenario.faults import Fault, PartitionNodes, RepairAll
+from model.scenario.faults import PartitionNodes, RepairAll
 from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
 from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.recording.judged_run import JudgedRun
 from orchestrator.waiting import RealClock, waiting_for
-from runs.clock import Clock
-from runs.scenario.lab import FindProblems, Injection, ShownWait
+from runs.clock import Clock, ShownWait
+from runs.recording.visible_faults import is_watched
+from runs.scenario.lab import FindProblems, Injection
 
 from .cluster import ClusterUnderTest
 
@@ -64,7 +65,7 @@ class RunningScenarioLab:
         recorder = self._judged.recorder
         if recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
             await recorder.poll()  # the new owners must be known before a lost host returns
-        if isinstance(action, Fault) and (action.IS_WATCHED or action.IS_REPAIR):
+        if is_watched(action):
             await self._inject(cluster, action)
             await self._judged.watcher.poll()
             return

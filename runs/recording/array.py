@@ -31,7 +31,7 @@ class RecordedArray:
 
     def follow(self, layouts: Sequence[ArrayLayout]) -> None:
         """Note where the disks are. The history must have every command from before they got there."""
-        since = {}
+        since: dict[NamedExtent, int] = {}
         for layout in layouts:
             since |= {extent: self._since.get(extent, self._commands[extent.lun]) for extent in layout.extents}
         self._since = since

@@ -18,7 +18,7 @@ from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
-from runs.clock import Clock
+from runs.clock import Clock, ShownWait
 from runs.verdict import records as rec
 from runs.verdict.failovers import OwedFailover
 from runs.verdict.history import RunHistory
@@ -62,12 +62,6 @@ class StopRequest(Protocol):
     """Tells whether the user has asked the run to stop, as an `asyncio.Event` does."""
 
     def is_set(self) -> bool: ...
-
-
-class ShownWait(Protocol):
-    """A wait whose `reason` the user may see."""
-
-    reason: str
 
 
 class _UnseenWait:

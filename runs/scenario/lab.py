@@ -11,7 +11,7 @@ from model.scenario.actions import Action
 from model.scenario.replies import PollReply
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import LabState
-from runs.clock import Clock
+from runs.clock import Clock, ShownWait
 
 FindProblems: TypeAlias = Callable[[LabState], list[str]]
 
@@ -28,12 +28,6 @@ class Injection:
     changed: bool
     reply: PollReply
     other_side: tuple[str, ...]
-
-
-class ShownWait(Protocol):
-    """A wait whose `reason` the user may see."""
-
-    reason: str
 
 
 class ScenarioLab(Protocol):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -78,6 +78,11 @@ class RunVerdict:
             longest = format_seconds(max(stall.seconds for stall in timeline.stalls))
             signs.append(f"the clients stalled {count(len(timeline.stalls), 'time')}, for up to {longest}")
         return f"this machine was busy, so the times may be too long: {', and '.join(signs)}" if signs else ""
+
+
+def exit_status(outcomes: Collection[JunitOutcome]) -> Exit:
+    """Return the exit status for the worst outcome of several runs."""
+    return next((EXIT_STATUSES[outcome] for outcome in (FAILED, INCONCLUSIVE) if outcome in outcomes), Exit.OK)
 
 
 def judge(history: Iterable[HistoryRecord]) -> RunVerdict:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any, Final
 
 from model.formats.junit import JunitCase
 
 from .application import describe_losses
-from .check import PASSED, CheckResult
+from .check import NOT_CHECKED, PASSED, CheckResult
 from .judge import RunVerdict
 
 CONSOLE_LINES: Final = 5
@@ -45,6 +46,18 @@ def note_lines(verdict: RunVerdict) -> list[str]:
     """Return the notes and the warning that belong next to the result."""
     lines = [f"note: {note}" for note in verdict.timeline.notes]
     return [*lines, f"warning: {verdict.busy_warning}"] if verdict.busy_warning else lines
+
+
+def detail_lines(verdict: RunVerdict, notes: Iterable[str]) -> tuple[str, ...]:
+    """Return the lines below a scenario's result: the checks that have not passed, their context, and the notes."""
+    lines = [f"-> {check.remedy}" for check in verdict.problems[:1] if check.remedy]
+    others = verdict.problems[1:] + [check for check in verdict.checks if check.outcome is NOT_CHECKED]
+    lines += [f"{check.outcome.value}: {check.name}: {describe_check(check)}" for check in others]
+    lines += context_lines(verdict)
+    lines += [f"note: {note}" for note in (*notes, *verdict.timeline.notes)]
+    if verdict.problems and verdict.busy_warning:
+        lines.append(f"warning: {verdict.busy_warning}")
+    return tuple(lines)
 
 
 def report_text(verdict: RunVerdict) -> str:

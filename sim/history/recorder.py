@@ -16,7 +16,7 @@ from typing import Final
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit, describe_action
-from model.scenario.faults import FaultImpact
+from model.scenario.nested import targets_nested
 from model.status import health, served
 from runs.clock import run_in_virtual_time
 from runs.recording.array import RecordedArray
@@ -79,7 +79,9 @@ class SimulatedRecorder(Recorder):
         self._array = RecordedArray(self.history, self.clock, [cluster.layout for cluster in self.clusters])
 
     def begin(self) -> None:
-        """Begin the run: follow the clients, and poll the clusters."""
+        """Begin the run: follow the clients, and poll the clusters. A second call does nothing."""
+        if self.timeline.clusters:
+            return
         self._record_start([cluster_view(cluster.world) for cluster in self.clusters], unix_time=self.clock.now_s())
         for cluster in self.clusters:
             cluster.start_clients()
@@ -114,7 +116,9 @@ class SimulatedRecorder(Recorder):
             run_in_virtual_time(self.read_back_before_stop(action.operation.name))
         yield
         if not is_watched(action):
-            self.end_fault(self.begin_fault(action.category, describe_action(action), FaultImpact.FAILOVER))
+            hosts, *nested = (cluster.world.definition for cluster in self.clusters)
+            target = next((cluster for cluster in nested if targets_nested(action, cluster)), hosts)
+            self.end_fault(self.begin_fault(action.category, describe_action(action), action.takes_away(target).impact))
         self._watch_faults()
 
     def _watch_faults(self) -> None:

@@ -14,11 +14,12 @@ from model.scenario.injection import ROLE_TIMEOUT_S
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
 from model.values import replace
-from runs.clock import Clock
-from runs.scenario.lab import FindProblems, Injection, ShownWait
+from runs.clock import Clock, ShownWait
+from runs.scenario.lab import FindProblems, Injection
 from sim.checkers.lab_state import checked_state
 from sim.faults.injector import NoSuchTarget, NotElected
 from sim.faults.schedule import ScheduledAction
+from sim.history.recorder import SimulatedRecorder
 
 from .cluster import simulated_lab, start_delay_s
 
@@ -42,6 +43,7 @@ class SimulatedScenarioLab:
         self.clock: Clock = self
         self.time_scale = scenario.lab.properties.time_scale
         self.performed: list[ScheduledAction] = []
+        self.recorder: SimulatedRecorder | None = None
         self.reason = ""
         self._scenario = scenario
 
@@ -51,15 +53,31 @@ class SimulatedScenarioLab:
     async def sleep(self, seconds: float) -> None:
         self.world.run_until(self.world.now + round(seconds * US_PER_S))
 
-    def settle(self) -> str:
-        """Wait until the lab is healthy, where an untimed scenario starts. Return why it is not, or ""."""
+    def start(self) -> str:
+        """Start the lab and, unless the scenario is timed, wait until it is healthy. Return why it is not, or ""."""
         world = self.world
+        world.start()
+        if self._scenario.timed:
+            self._begin_recording()
+            return ""
         end_us = self._deadline(world.healthy_within_s + start_delay_s(self._scenario.lab))
         self._while(lambda: "" if world.hosts.injector.quorum() else "no quorum", end_us)  # cheaper than health
         if problems := self._while(lambda: "; ".join(world.problems()), end_us):
             return f"not healthy at the start: {problems}"
+        self._begin_recording()
         world.run_until(self._deadline(3))
+        self._while(self._awaited_write, self._deadline(world.healthy_within_s))
         return ""
+
+    def _begin_recording(self) -> None:
+        if self.recorder is not None:
+            self.recorder.begin()
+
+    def _awaited_write(self) -> str:
+        """Return a client that has not been served yet, if the verdict needs a write from before the faults."""
+        if self.recorder is None or self.recorder.timeline.began.criteria is None:
+            return ""
+        return next(iter(self.recorder.timeline.unserved_since(0.0)), "")
 
     async def inject(self, action: Action) -> Injection:
         """Inject an action. Before and after it, wait for what the injector of running labs waits for."""
@@ -69,7 +87,8 @@ class SimulatedScenarioLab:
         while True:
             before = world.fault_state()
             try:
-                self.performed.append(ScheduledAction(world.now, world.inject(action)))
+                with nullcontext() if self.recorder is None else self.recorder.injecting(action):
+                    self.performed.append(ScheduledAction(world.now, world.inject(action)))
                 break
             except NoSuchTarget as error:
                 if not isinstance(error, NotElected) or world.now >= end_us:

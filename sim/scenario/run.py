@@ -10,19 +10,29 @@ from dataclasses import dataclass
 
 from model.history.facts import Fact
 from model.lab.scenario_file import Scenario
+from model.scenario.criteria import Criteria
 from model.status.redundancy import warning_line
+from model.values import replace
 from runs.clock import run_in_virtual_time
+from runs.recording.groups import ClientChoice
+from runs.recording.recorder import RecorderOptions
+from runs.scenario.ending import end_steps
+from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import StepsEnded
 from sim.checkers.lab_state import cluster_view
 from sim.faults.schedule import ScheduledAction
+from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
+from .cluster import HEALTHY_WITHIN_S
 from .lab import SimulatedScenarioLab
 
 
 @dataclass(frozen=True, slots=True)
 class SimulationResult:
-    """The result of a scenario. `problem` is "" if all expectations were met and all invariants held."""
+    """The result of a scenario's steps. `problem` is "" if all expectations were met and all invariants held."""
 
     problem: str
     virtual_s: float
@@ -31,22 +41,52 @@ class SimulationResult:
     warning: str = ""  # names the VMs that had nowhere to fail over at the start
     no_effect: tuple[str, ...] = ()
     """A note for each step whose fault changed nothing."""
+    verdict: RunVerdict | None = None
+    """The verdict of `hvc run`, if the run was judged. It also covers the repair that follows the steps."""
 
 
-def run(scenario: Scenario, seed: int = 1) -> SimulationResult:
+def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> SimulationResult:
     """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`."""
     lab = SimulatedScenarioLab(scenario, seed if scenario.seed is None else scenario.seed)
+    if judged:
+        criteria = _criteria(scenario)
+        clients = ClientChoice(guest_nodes=criteria is not None)
+        options = RecorderOptions(scenario.name, criteria, own_lab=True, clients=clients)
+        lab.recorder = SimulatedRecorder([cluster.world for cluster in lab.world.clusters], options)
     runner = ScenarioRunner(scenario, lab)
-    problem = ""
     warning = ""
     try:
-        lab.world.start()
-        if not scenario.timed:
-            problem = lab.settle()
-            warning = "" if problem else warning_line(cluster_view(lab.world.hosts.world))
+        problem = lab.start()
+        if not scenario.timed and not problem:
+            warning = warning_line(cluster_view(lab.world.hosts.world))
         problem = problem or run_in_virtual_time(runner.run_steps())
     except InvariantViolation as error:
         problem = str(error)
-    return SimulationResult(
+    result = SimulationResult(
         problem, lab.now_s(), lab.world.facts(), tuple(lab.performed), warning, tuple(runner.no_effect)
     )
+    if lab.recorder is None:
+        return result
+    return replace(result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem)))
+
+
+def _criteria(scenario: Scenario) -> Criteria | None:
+    criteria = criteria_for(scenario, scenario.definition, in_recorded_lab=True)
+    if criteria is None or not criteria.commands:
+        return criteria
+    omitted = "the commands in [verdict] (use `hvc run`)"
+    return replace(criteria, workload="", verify="", client="", omits=(omitted, *criteria.omits))
+
+
+async def _conclude(
+    scenario: Scenario, runner: ScenarioRunner, recorder: SimulatedRecorder, problem: str
+) -> RunVerdict:
+    steps = len(scenario.steps)
+    recorder.begin()  # the lab may never have become healthy
+    try:
+        if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
+            await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))
+    except InvariantViolation as error:
+        recorder.history.add(StepsEnded(steps, f"after the last step: {error}", at_s=recorder.clock.now_s()))
+    await recorder.finish()
+    return await recorder.verdict()

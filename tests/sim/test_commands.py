@@ -63,5 +63,5 @@ def test_run_takes_every_scenario_in_and_below_a_folder(tmp_path: Path, capsys: 
     shutil.copy(find("vm-crashed"), tmp_path / "below" / "second.toml")
     assert cli.run(["sim", "run", str(tmp_path)]) == 0
     printed = capsys.readouterr().out
-    assert "first: as expected" in printed
-    assert "second: as expected" in printed
+    assert "first: passed" in printed
+    assert "second: passed" in printed

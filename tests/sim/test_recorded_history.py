@@ -7,7 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutLinks, FreezeProcess, KillProcess, StartProcess, ThawProcess
+from model.scenario.faults import CutLinks, FreezeProcess, HealLinks, KillProcess, StartProcess, ThawProcess
 from model.storage.journal import lba_of
 from runs.verdict import records as rec
 from runs.verdict.availability import ACCOUNTED
@@ -77,7 +77,7 @@ def test_write_that_is_missing_from_the_disk_is_lost() -> None:
 @pytest.mark.parametrize("stop", [{}, {25: Submit(op.PowerVm("D1", "turn-off"))}], ids=["running", "off"])
 def test_restore_discards_only_the_writes_after_its_checkpoint(stop: dict[int, Action]) -> None:
     _, recorder = recorded(
-        {20: Submit(op.TakeCheckpoint("D1", "A")), 30: Submit(op.RestoreCheckpoint("D1", "A"))} | stop
+        {20: Submit(op.TakeCheckpoint("D1", "A")), **stop, 30: Submit(op.RestoreCheckpoint("D1", "A"))}
     )
     assert judge_seed(recorder).read_backs["D1"].problems == ()
     (discarded,) = (record for record in recorder.history if isinstance(record, rec.WritesDiscarded))
@@ -98,7 +98,7 @@ def test_removed_vm_that_still_runs_does_not_serve_the_client_of_a_new_vm_with_i
         20: CutLinks("HyperV-2", ("peers",)),
         21: Submit(op.RemoveVm("D2", force=True), via="HyperV-1"),
         22: Submit(op.AddVm("D2"), via="HyperV-1"),
-        24: Submit(op.Online("D2"), via="HyperV-1"),
+        35: HealLinks("HyperV-2"),
     }
     _, recorder = recorded(actions, seconds=50)
     verdict = judge_seed(recorder)

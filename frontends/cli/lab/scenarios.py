@@ -184,7 +184,8 @@ def _play_all(
     as_json: bool,
 ) -> int:
     """Run the scenarios in turn, report their results, and return the exit status."""
-    from model.formats.junit import JunitCase, JunitOutcome
+    from model.formats.junit import JunitCase
+    from runs.verdict.judge import exit_status
 
     async def work() -> Exit:
         for number, scenario in enumerate(scenarios, 1):
@@ -197,10 +198,7 @@ def _play_all(
             )
             click.echo(_json_line(result, where) if as_json else _lines(result))
             print_not_emulated(scenario.lab)
-        outcomes = {case.outcome for case in cases}
-        if JunitOutcome.FAILED in outcomes:
-            return Exit.FAILED
-        return Exit.INCONCLUSIVE if JunitOutcome.INCONCLUSIVE in outcomes else Exit.OK
+        return exit_status({case.outcome for case in cases})
 
     async def until_stopped() -> Exit | None:
         return await loop.until_stopped(loop.install(), work(), "scenarios")
@@ -213,19 +211,9 @@ def _play_all(
 
 
 def _details(result: ScenarioResult) -> tuple[str, ...]:
-    """Return the lines below a scenario's result: the checks that have not passed, their context, and the notes."""
-    from runs.verdict.check import NOT_CHECKED
-    from runs.verdict.report import context_lines, describe_check
+    from runs.verdict.report import detail_lines
 
-    verdict = result.verdict
-    lines = [f"-> {check.remedy}" for check in verdict.problems[:1] if check.remedy]
-    others = verdict.problems[1:] + [check for check in verdict.checks if check.outcome is NOT_CHECKED]
-    lines += [f"{check.outcome.value}: {check.name}: {describe_check(check)}" for check in others]
-    lines += context_lines(verdict)
-    lines += [f"note: {note}" for note in (*result.no_effect, *result.power_cuts, *verdict.timeline.notes)]
-    if verdict.problems and verdict.busy_warning:
-        lines.append(f"warning: {verdict.busy_warning}")
-    return tuple(lines)
+    return detail_lines(result.verdict, (*result.no_effect, *result.power_cuts))
 
 
 def _lines(result: ScenarioResult) -> str:

@@ -14,12 +14,12 @@ from frontends.cli.lab.lab_files import other_lab_option, print_not_emulated, re
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.reports import junit_option, junit_report
 from model.cluster.vocabulary import US_PER_S
-from model.formats.junit import JunitCase, JunitOutcome, scenario_case
+from model.formats.junit import JunitCase, JunitOutcome
 from model.lab.scenario_file import Scenario
+from runs.verdict.judge import exit_status
+from runs.verdict.report import check_documents, detail_lines
 from sim.explore.trace import digest, trace
 from sim.scenario.run import run
-
-NO_VERDICT = "the simulator checks neither the limits nor the commands in [verdict]; `hvc run` does"
 
 
 @click.command("run")
@@ -58,11 +58,13 @@ def command(
     """Run scenarios in virtual time.
 
     Each argument is a scenario file, a folder of them, or the name of an example (see `hvc new examples`). A file that
-    sets its own `seed` runs once, with that seed. `hvc run` runs the same files on real processes.
+    sets its own `seed` runs once, with that seed. `hvc run` runs the same files on real processes, and judges them
+    by the same checks. The simulator also checks its invariants after every event.
 
     If you pass a lab file, it runs with a default scenario in which one host fails and then returns.
 
-    Exit status: 1 if a scenario fails, 3 if a file is missing, 6 if a file is invalid.
+    Exit status: 1 if a scenario fails; 3 if a file is missing; 6 if a file is invalid; 9 if nothing failed, but the
+    evidence is not enough to pass.
 
     \b
     hvc sim run node-killed
@@ -79,15 +81,15 @@ def command(
     scenarios = [read_scenario(file, lab) for file in files]
     if console and scenarios[0].guests is not None:
         raise click.UsageError("--console does not support guest clusters; use --facts instead")
-    failed = False
+    outcomes: set[JunitOutcome] = set()
     with junit_report(junit, "hvc sim run") as cases:
         for scenario in scenarios:
             seeds = (scenario.seed,) if scenario.seed is not None else range(first_seed, first_seed + count)
             for case in _run_seeds(scenario, seeds, facts=facts, as_json=as_json, console=console):
-                failed = failed or case.outcome is JunitOutcome.FAILED
+                outcomes.add(case.outcome)
                 if junit is not None:
                     cases.append(case)
-    return int(failed)
+    return exit_status(outcomes)
 
 
 def _run_seeds(
@@ -95,12 +97,15 @@ def _run_seeds(
 ) -> Iterator[JunitCase]:
     """Run a scenario with each seed. Yield and print each result."""
     guests = [vm.name for vm in scenario.lab.real_vms]
-    unchecked = [] if scenario.criteria is None else [NO_VERDICT]
     for seed in seeds:
         began_s = time.monotonic()
-        outcome = run(scenario, seed)
-        notes = (outcome.warning, *outcome.no_effect, *(f"{vm}: not verified" for vm in guests), *unchecked)
-        yield scenario_case(f"{scenario.name} (seed {seed})", outcome.problem, time.monotonic() - began_s, notes)
+        outcome = run(scenario, seed, judged=True)
+        verdict = outcome.verdict
+        assert verdict is not None, "the run was judged"
+        problem = outcome.problem or next((check.text for check in verdict.problems), "")
+        details = detail_lines(verdict, outcome.no_effect)
+        notes = tuple(filter(None, (outcome.warning, *details, *(f"{vm}: not verified" for vm in guests))))
+        yield JunitCase(f"{scenario.name} (seed {seed})", verdict.outcome, problem, time.monotonic() - began_s, notes)
         if facts:
             for fact in outcome.facts:
                 print(f"{fact.at / US_PER_S:10.3f}  node {fact.node}  {fact.line()}")
@@ -108,22 +113,24 @@ def _run_seeds(
             values = {
                 "scenario": scenario.name,
                 "seed": seed,
-                "ok": not outcome.problem,
-                "problem": outcome.problem,
+                "outcome": verdict.outcome.value,
+                "ok": not problem,
+                "problem": problem,
+                "checks": check_documents(verdict),
                 "no_effect": outcome.no_effect,
                 "virtual_s": outcome.virtual_s,
                 "trace": digest(trace(outcome.facts, outcome.problem)),
                 "not_verified": guests,
-                "notes": unchecked,
+                "notes": verdict.timeline.notes,
             }
             print(json.dumps(values), flush=True)
             continue
-        verdict = f"FAILED: {outcome.problem}" if outcome.problem else "as expected"
-        print(f"{scenario.name}: {verdict} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
+        result = f"{verdict.outcome.name}: {problem}" if problem else "passed"
+        print(f"{scenario.name}: {result} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
         if outcome.warning:
             click.echo(f"  {outcome.warning}", err=True)
-        for note in (*outcome.no_effect, *unchecked):
-            print(f"  note: {note}")
+        for line in details:
+            print(f"  {line}")
         if console:
             from frontends.cli.lab.console import show_history
 

@@ -20,7 +20,8 @@ from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.observe.observer import Observer
 from orchestrator.recording.judged_run import judged_run
-from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.recording.recorder import RunRecorder
+from runs.recording.recorder import RecorderOptions
 from runs.verdict.availability import DOWNTIME, SERVED
 from runs.verdict.history import read_history
 from runs.verdict.records import CommandsExecuted

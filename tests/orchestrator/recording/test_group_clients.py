@@ -14,7 +14,8 @@ from orchestrator.clients.probe import Probe
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import request_errors
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.recording.group_clients import ClientChoice, GroupClients
+from orchestrator.recording.group_clients import GroupClients
+from runs.recording.groups import ClientChoice
 from runs.verdict.history import HistoryFile
 from tests.node.vm.served_vm import FIRST, LUN, WAIT_S, Lab, San, lab, start_of
 
