@@ -20,6 +20,7 @@ from model.scenario.nested import targets_nested
 from model.status import health, served
 from runs.clock import run_in_virtual_time
 from runs.recording.array import RecordedArray
+from runs.recording.conditions import onset_s
 from runs.recording.groups import guest_node_names
 from runs.recording.recorder import POLL_S, Recorder, RecorderOptions
 from runs.recording.visible_faults import VisibleFault, is_watched
@@ -129,7 +130,9 @@ class SimulatedRecorder(Recorder):
             self.end_fault(self._in_force.pop(text))
         for text, fault in visible.items():
             if text not in self._in_force:
-                self._in_force[text] = self.begin_fault(fault.kind, text, fault.impact, client=fault.client)
+                longest_s = max(onset_s(cluster.world.definition) for cluster in self.clusters)
+                number = self.begin_fault(fault.kind, text, fault.impact, client=fault.client, onset_s=longest_s)
+                self._in_force[text] = number
 
     # Evidence
 

@@ -138,6 +138,14 @@ def test_verdict_agrees_while_operators_move_and_replace_disks(seed: int) -> Non
 
 
 @pytest.mark.search
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_every_outage_has_a_cause_although_faults_are_rare(seed: int) -> None:
+    """At the usual rate, some fault accounts for any outage."""
+    plan = Plan(nodes=2 + seed % 3, vms=2, minutes=6, fault_every_s=120, requests_every_s=2)
+    assert run_seed(plan, seed, judged=True).broken == ""
+
+
+@pytest.mark.search
 @pytest.mark.parametrize("seed", [1, 2])
 def test_recorder_changes_no_fact_of_a_nested_seed_and_the_verdict_agrees(seed: int) -> None:
     plan = random_nested(seed, 1)
