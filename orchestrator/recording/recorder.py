@@ -30,7 +30,7 @@ from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
 from runs.clock import ShownWait
 from runs.recording.groups import guest_node_names
-from runs.recording.limits import STALL_S
+from runs.recording.limits import REQUEST_S, STALL_S
 from runs.recording.recorder import POLL_S, TICK_S, Recorder, RecorderOptions
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
@@ -194,6 +194,22 @@ class RunRecorder(Recorder):
             cluster.snapshot = await cluster.observer.poll()
             await cluster.read_facts()
         await self._array.finish()
+
+    async def read_back_before_stop(self, name: str) -> None:
+        """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
+        await self.poll()  # the group may just have started
+        group = self.group(name)
+        if group is None:
+            return
+        self.history.add(rec.StopPlanned(group.client))
+        stats = self.probe.stats[group.client]
+        since_s = time.monotonic() - STALL_S - self.probe.interval_s
+        cluster = next(cluster for cluster in self.clusters if cluster.clients.named(name))
+        if not cluster.snapshot.why_unserved(group.role.name):
+            # The group may have started or failed over so recently that its client has had no reply yet.
+            await self.probe.until(lambda: stats.is_served_since(since_s), REQUEST_S)
+        if stats.is_served_since(since_s):
+            await self.probe.read_back(group.client)
 
     async def finish(self, *, interrupted: bool = False) -> None:
         await super().finish(interrupted=interrupted)

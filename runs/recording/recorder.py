@@ -28,7 +28,6 @@ from runs.verdict.timeline import RunTimeline
 from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
-from .limits import STALL_S
 
 POLL_S: Final = 0.5
 """How often a recorder looks at each cluster."""
@@ -270,21 +269,9 @@ class Recorder(ABC):
 
     # The end
 
+    @abstractmethod
     async def read_back_before_stop(self, name: str) -> None:
-        """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
-        await self.poll()  # the group may just have started
-        group = self.group(name)
-        if group is None:
-            return
-        self.history.add(rec.StopPlanned(group.client, at_s=self.clock.now_s()))
-        stats = self.timeline.clients[group.client]
-        patience_s = STALL_S + stats.interval_s
-        give_up_s = self.clock.now_s() + patience_s
-        # The reply to a new client's first write may be on its way.
-        while not stats.successes + stats.failures and self.clock.now_s() < give_up_s:
-            await self.clock.sleep(TICK_S)
-        if stats.is_served_since(self.clock.now_s() - patience_s):
-            await self._read_back([group.client])
+        """Record that a group is about to be removed or stopped, and make sure that its writes are read back."""
 
     async def finish(self, *, interrupted: bool = False) -> None:
         """Stop the clients, and record the final evidence: the stored data, the last facts and the array's journal."""
