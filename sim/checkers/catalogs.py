@@ -18,13 +18,13 @@ from node.core.interface.disk_commands import DropCheckpoints, DropGroup, DropVh
 from node.core.interface.requests import RecordRequest
 
 from .disk_state import DiskState
+from .exemptions import ExcusingWorld, Exemption
 from .stored_disk import CURRENT
 
 if TYPE_CHECKING:
     from node.core.database.database import Database
     from node.core.interface.messages import Entry
     from sim.world.interface import MediumChange
-    from sim.world.world import World
 
 
 class DiskVersion(NamedTuple):
@@ -64,7 +64,7 @@ def _is_untouched(before: Label | None, label: Label, change: MediumChange) -> b
 class CatalogChecker:
     """Compares the catalogs with what operators have created and deleted in any force epoch."""
 
-    def __init__(self, world: World, counts: dict[str, int], disks: Mapping[int, DiskState]) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int], disks: Mapping[int, DiskState]) -> None:
         self._world = world
         self._counts = counts
         self._disks = disks
@@ -159,7 +159,8 @@ class CatalogChecker:
         if database.catalogs.scans:
             yield "the array has not been searched since quorum was forced"
         for state in database.catalogs.states.values():
-            if not state.problem and (not state.mounted or (state.shared and state.stored < state.revision)):
+            is_behind = not state.mounted or (state.shared and state.stored < state.revision)
+            if is_behind and not self._world.excuses(Exemption.CATALOG_WITH_PROBLEM, when=bool(state.problem)):
                 yield f"the catalog of LUN {state.lun} is not in step with the database"
         settled = {lun for lun, state in database.catalogs.states.items() if state.stored == state.revision}
         for version, name in versions_in(database).items():

@@ -20,6 +20,7 @@ from model.storage.orders import DiskOrder, OrderKind
 from sim.world.overwriter import memory_of
 
 from .disk_state import CheckedDisk, DiskState
+from .exemptions import ExcusingWorld, Exemption
 from .order_counts import OrderCounts
 from .stored_disk import CURRENT
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from node.core.database.database import Database
     from node.core.interface.commands import Command
     from sim.world.interface import VmInstance
-    from sim.world.world import World
+
 
 _COMMITTED_BY_EVERY_PART: Final = (OrderKind.CHECKPOINT, OrderKind.RESTORE, OrderKind.MOVE)
 
@@ -45,9 +46,10 @@ class _OrderInProgress:
 class CheckpointChecker:
     """Follows the orders that instances are given, and counts what happens to them."""
 
-    def __init__(self, world: World, counts: dict[str, int], disks: Mapping[int, DiskState]) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int], disks: Mapping[int, DiskState]) -> None:
         self._disks = disks
         self._violation = world.violation
+        self._excuses = world.excuses
         self._counts = counts
         self._tasks: dict[VmInstance, _OrderInProgress] = {}
         self._order_counts = OrderCounts(world, counts)
@@ -123,35 +125,53 @@ class CheckpointChecker:
             for order in use.orders:
                 if order.state.active or order.kind not in _COMMITTED_BY_EVERY_PART:
                     continue
-                if order.state is OrderState.COMPLETED:
-                    self._check_committed(order, "an order is called completed")
-                elif order.outcome_unknown:
-                    continue
-                elif epoch_of_fencing_token(order.id) == database.epoch and self._is_committed(order):
-                    raise self._violation(f"an order is called failed, but every disk has done it: {order.reason}")
+                if order.state is not OrderState.COMPLETED:
+                    self._check_failed(order, database.epoch)
+                elif undone := self._undone(order):
+                    raise self._violation(f"an order is called completed, but {undone}")
+
+    def _check_failed(self, order: DiskOrder, epoch: int) -> None:
+        if not self._is_committed(order):
+            return
+        if self._excuses(Exemption.ORDER_OUTCOME_UNKNOWN, when=order.outcome_unknown):
+            return
+        if self._excuses(Exemption.ORDER_OF_EARLIER_EPOCH, when=epoch_of_fencing_token(order.id) != epoch):
+            return
+        raise self._violation(f"an order is called failed, but every disk has done it: {order.reason}")
 
     def _is_committed(self, order: DiskOrder) -> bool:
         return all(part.disk in self._disks and order.id in self._disks[part.disk].orders for part in order.parts)
 
-    def _check_committed(self, order: DiskOrder, claim: str) -> None:
+    def _undone(self, order: DiskOrder) -> str:
+        """Say which disk has not committed an order, or return ""."""
         for part in order.parts:
             disk = self._disks[part.disk]
-            if order.id not in disk.orders and not disk.removed:
-                raise self._violation(f"{claim}, but {disk.name} has not done {order.kind.name} order {order.id}")
+            if order.id not in disk.orders and not self._excuses(Exemption.ORDER_ON_DELETED_DISK, when=disk.removed):
+                return f"{disk.name} has not done {order.kind.name} order {order.id}"
+        return ""
 
     def guest_runs(self, vm: VmInstance, uses: Mapping[int, CheckedDisk], memory: bytes | None) -> None:
         """Check a guest that boots, or that continues from the saved state `memory`."""
-        if not all(use.is_current for use in uses.values()):
-            return
         disks = [use.disk for use in uses.values()]
-        if any(disk.overwritten for disk in disks):
-            raise self._violation(f"a removed disk is back: {vm.group} runs on blocks that another disk has taken")
-        task = self._tasks.get(vm)
-        if task is not None and task.order.kind is OrderKind.RESTORE and task.order.instance <= vm.fencing_token:
-            self._check_committed(task.order, "a guest runs after a restore")
-        if memory is not None and memory != memory_of(disks[0].last_guest):
-            raise self._violation(f"{vm.group} continues from a saved state that is damaged or older than its disk")
+        is_fenced = not all(use.is_current for use in uses.values())
+        problem = self._start_problem(vm, disks, memory)
+        if problem and not self._excuses(Exemption.FENCED_START, when=is_fenced):
+            raise self._violation(problem)
+        if is_fenced:
+            return
         if memory is not None:
             self.count("saved states")
         for disk in disks:
             disk.last_guest = vm.fencing_token
+
+    def _start_problem(self, vm: VmInstance, disks: list[DiskState], memory: bytes | None) -> str:
+        if any(disk.overwritten for disk in disks):
+            return f"a removed disk is back: {vm.group} runs on blocks that another disk has taken"
+        task = self._tasks.get(vm)
+        if task is not None and task.order.kind is OrderKind.RESTORE:
+            is_due = task.order.instance <= vm.fencing_token
+            if is_due and (undone := self._undone(task.order)):
+                return f"a guest runs after a restore, but {undone}"
+        if memory is not None and memory != memory_of(disks[0].last_guest):
+            return f"{vm.group} continues from a saved state that is damaged or older than its disk"
+        return ""

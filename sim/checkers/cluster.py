@@ -28,6 +28,7 @@ from sim.world.medium import SparseMedium
 
 from . import hardware, storage_failovers
 from .disks import DiskChecker
+from .exemptions import ExcusingWorld, Exemption
 from .raft import RaftChecker
 from .resources import ResourceChecker
 from .witness import WitnessCheckers
@@ -35,7 +36,6 @@ from .witness import WitnessCheckers
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess, VmInstance
     from sim.world.machine import Machine
-    from sim.world.world import World
 
 
 _OF_PATHS = (FactKind.PATH_UP, FactKind.PATH_DOWN, FactKind.SERVICE_STARTED)
@@ -44,7 +44,7 @@ _OF_PATHS = (FactKind.PATH_UP, FactKind.PATH_DOWN, FactKind.SERVICE_STARTED)
 class ClusterChecker(Watcher):
     """Checks all invariants of one world."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ExcusingWorld) -> None:
         self._world = world
         self._violation = world.violation
         self.counts: dict[str, int] = {}
@@ -237,14 +237,12 @@ class ClusterChecker(Watcher):
             return False  # some nodes have not started yet
         newest = max(machines, key=lambda m: (m.core.state.log.last_term, m.core.state.log.last_index))
         if epoch_of(newest.core.state.log.last_term) < max(epoch_of(m.saved.term) for m in machines):
-            self.counts["lost for good"] = 1
             return True  # the only voter of the newest force epoch lost its store
         intact = {(m.node, m.saved.store) for m in machines}
         for configuration in newest.core.state.log.quorums:
             left = sum(1 for voter in configuration.voters if (voter.node, voter.store) in intact)
             if left + configuration.witness >= configuration.quorum:
                 return False
-        self.counts["lost for good"] = 1
         return True
 
     def _kept_apart(self, leader: Machine, group: Group) -> bool:
@@ -285,10 +283,29 @@ class ClusterChecker(Watcher):
         )
         return not memory or memory - used >= group.definition.vm.memory_mb
 
+    def _runs_anywhere(self, group: Group) -> bool:
+        machines = self._world.machines.values()
+        return any(group.name in machine.vms or machine.monitor.online(group.name) for machine in machines)
+
+    def _may_stay_down(self, leader: Machine, group: Group) -> bool:
+        """Return True if a group that should be online needs an operator."""
+        excuses = self._world.excuses
+        database = leader.core.replica.database
+        if excuses(Exemption.GROUP_FAILED, when=group.state is GroupState.FAILED):
+            return True
+        able = group.definition.possible
+        are_evicted = bool(able) and all(database.members[node].outside for node in able)
+        if excuses(Exemption.OWNERS_EVICTED, when=are_evicted):
+            return True
+        lacks_volume = leader.core.definition.bare and bool(database.disks.volumes_problem(group.definition))
+        if excuses(Exemption.VOLUME_WITHOUT_CLUSTER, when=lacks_volume):
+            return True
+        return excuses(Exemption.GROUP_FITS_NOWHERE, when=self._kept_apart(leader, group))
+
     def problems(self) -> list[str]:
         """Check liveness: return the problems that the cluster could have recovered from by itself, but has not.
 
-        Dead nodes, failed groups and a permanently lost quorum are ignored. For health, see `model.status.health`.
+        Dead nodes are ignored, and so is whatever an `Exemption` covers. For health, see `model.status.health`.
         """
         found: list[str] = []
         running: dict[str, list[NodeId]] = {}
@@ -298,16 +315,16 @@ class ClusterChecker(Watcher):
         leaders = [m for m in self._world.machines.values() if m.alive and m.core.state.leads]
         leader = max(leaders, key=lambda m: m.core.state.term, default=None)
         if leader is None:
-            return [] if self._lost_for_good() else ["there is no leader"]
+            is_excused = self._world.excuses(Exemption.QUORUM_LOST_FOR_GOOD, when=self._lost_for_good())
+            return [] if is_excused else ["there is no leader"]
         members = leader.core.replica.database.members
         for group in leader.core.replica.database.groups.values():
             nodes = running.get(group.name, [])
             able = group.definition.possible
-            if not group.desired or group.state is GroupState.FAILED or self._kept_apart(leader, group):
+            if not group.desired:
                 continue
-            if leader.core.definition.bare and leader.core.replica.database.disks.volumes_problem(group.definition):
-                continue  # only a cluster can bring its volume online
-            if able and all(members[node].outside for node in able):
+            is_down = group.state is not GroupState.ONLINE and not self._runs_anywhere(group)
+            if is_down and self._may_stay_down(leader, group):
                 continue
             if group.state is GroupState.ONLINE:
                 found.extend(self._disks.stale_registrations(group, members))

@@ -26,6 +26,7 @@ from node.core.interface.disk_tasks import ChangeDrives, DiskInstruction, DiskTa
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk
+from .exemptions import ExcusingWorld, Exemption
 from .identities import IdentityChecker
 from .reservations import REGISTERS, ReservationChecker
 from .sectors import SectorChecker
@@ -34,7 +35,6 @@ from .volumes import VolumeChecker
 if TYPE_CHECKING:
     from node.core.database.database import Database, Group, Member
     from sim.world.interface import MediumChange, NodeProcess, VmInstance
-    from sim.world.world import World
 
     from .resources import ResourceChecker
 
@@ -46,7 +46,7 @@ STALLED_US: Final = US_PER_S
 class DiskChecker:
     """Checks all LUNs but the witness."""
 
-    def __init__(self, world: World, counts: dict[str, int], refused: set[str], roles: ResourceChecker) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int], refused: set[str], roles: ResourceChecker) -> None:
         self._world = world
         self._violation = world.violation
         self._counts = counts
@@ -55,7 +55,7 @@ class DiskChecker:
         self.sectors = SectorChecker(world, counts)
         self._own_luns: dict[LunId, ReservationChecker] = {}
         self._volumes = {volume.lun: VolumeChecker(world, volume.lun) for volume in world.definition.volumes}
-        self._identities = IdentityChecker(world.violation)
+        self._identities = IdentityChecker(world)
         self._present = {disk.id for _, disk in world.definition.virtual_disks()}
         self._writer: CheckedDisk | None = None  # of the latest write, whose journal entry comes next
         self._boots: set[tuple[str, int]] = set()
@@ -205,7 +205,8 @@ class DiskChecker:
             if not listed.issubset(tree.pins):
                 yield f"the database lists a checkpoint that {state.name} lacks"
             has_leftovers = not listed.issuperset(tree.pins) or tree.next_merge() is not None
-            if has_leftovers and not database.disks.holds_on(group.name):
+            is_held = bool(database.disks.holds_on(group.name))
+            if has_leftovers and not self._world.excuses(Exemption.HELD_LAYER, when=is_held):
                 yield f"{state.name} keeps the layer of a removed checkpoint"
 
     # VM lifecycle

@@ -13,6 +13,7 @@ from model.links.table import LinkKind
 from model.status import health, served
 from sim.world.vm import ClientCheck
 
+from .exemptions import Exemption
 from .lab import CheckedWorld
 from .lab_state import lab_state
 
@@ -58,10 +59,14 @@ class HealthChecker:
             group = lab.cluster.group(name)
             if group is None or name not in defined:
                 continue  # the VM was removed, or no node replies
-            if name in erratic:
-                continue  # the check may be lucky while the write beside it is late, and both are right
-            truth = f"{name} has acknowledged no write for {world.clients.unserved_us(name) // US_PER_S} s"
             if is_healthy and group.desired_online and not group.paused:
-                raise world.violation(f"the lab is called healthy, but {truth}")
-            if not served.why_unserved(lab.cluster, errors, name):
-                raise world.violation(f"a VM is called served, but {truth}")
+                claim = "the lab is called healthy"
+            elif not served.why_unserved(lab.cluster, errors, name):
+                claim = "a VM is called served"
+            else:
+                continue
+            # The check may be lucky while the write beside it is late, and both are right.
+            was_lucky = name in erratic and not errors.get(name)
+            if not world.excuses(Exemption.ERRATIC_LINK, when=was_lucky):
+                unserved_s = world.clients.unserved_us(name) // US_PER_S
+                raise world.violation(f"{claim}, but {name} has acknowledged no write for {unserved_s} s")

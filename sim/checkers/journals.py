@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from model.storage.journal import Record, decode, follow_problem, genesis, lba_of, tail_after
 
 from .disk_state import CheckedDisk
+from .exemptions import ExcusingWorld, Exemption
 
 
 class JournalChecker:
     """Follows the records that appear in a disk's sectors."""
 
-    def __init__(self, violation: Callable[[str], Exception]) -> None:
-        self._violation = violation
+    def __init__(self, world: ExcusingWorld) -> None:
+        self._violation = world.violation
+        self._excuses = world.excuses
         self.writers: set[tuple[str, int]] = set()
         """The name and the fencing token of each instance that has written a record."""
         self.handed: dict[str, int] = {}
@@ -45,10 +45,10 @@ class JournalChecker:
 
     def acknowledged(self, use: CheckedDisk, sequence: int, payload: bytes) -> None:
         """Check that a record acknowledged to a client is on the disk."""
-        if use.disk.removed:
-            return  # the reply comes from a removed VM that has not been turned off yet
         contents = use.contents
         record = decode(contents.sector(lba_of(sequence)))
         if sequence > contents.records or record is None or record.payload != payload:
+            if self._excuses(Exemption.WRITE_TO_DELETED_DISK, when=use.disk.removed):
+                return  # the reply comes from a removed VM that has not been turned off yet
             raise self._violation(f"record {sequence} of {use.disk.name} was acknowledged but is not on the LUN")
         contents.acknowledged = max(contents.acknowledged, sequence)

@@ -16,9 +16,9 @@ from model.history.facts import Fact, FactKind
 from model.links.table import LinkKind
 from sim.world.interface import Watcher
 from sim.world.network import BETWEEN_NODES
-from sim.world.world import World
 
 from .cluster import ClusterChecker
+from .exemptions import ExcusingWorld, Exemption
 from .time_limits import MARGIN_DELAYS, longest_delay_us, recovery_us, takeover_us
 
 
@@ -76,15 +76,17 @@ class Disturbances:
         if len(here) + configuration.witness < configuration.quorum:
             return ""
         staying = {m.node for m in alive if world.now - m.started_at >= bound and m.core.may_vote()}
-        if not machine.core.state.leads and world.checker.votes_of(staying, witness=True) is None:
-            return ""  # its configuration is outdated, and the current voters were down or had prevented quorum
+        # The current voters were down or had prevented quorum.
+        is_outdated = not machine.core.state.leads and world.checker.votes_of(staying, witness=True) is None
+        if world.excuses(Exemption.OUTDATED_VOTER_SET, when=is_outdated):
+            return ""
         return (
             f"node {fact.node} lost quorum although nothing has been wrong since {since / US_PER_S:.1f} s, "
             f"and {len(here)} of {len(configuration.voters)} voters are up: {fact.reason}"
         )
 
 
-class CheckedWorld(World):
+class CheckedWorld(ExcusingWorld):
     """A world that raises `InvariantViolation` as soon as an invariant is violated."""
 
     def watch(self) -> Watcher:

@@ -21,6 +21,7 @@ from node.core.quorum.witness import HoldState
 from node.core.raft.state import RaftRole
 from sim.world.network import BETWEEN_NODES
 
+from .exemptions import Exemption
 from .time_limits import has_changed_since, longest_delay_us, recovery_us
 
 if TYPE_CHECKING:
@@ -198,7 +199,9 @@ class MajorityChecker:
             return
         world.checker.counts["majorities seen"] = world.checker.counts.get("majorities seen", 0) + 1
         led = any(m.alive and m.core.state.leads and m.core.quorum.held for m in world.machines.values())
-        if not led and not world.checker.leadership_transfer_pending() and not self._needs_evicted(conditions, votes):
+        if led or world.excuses(Exemption.LEADERSHIP_TRANSFER, when=world.checker.leadership_transfer_pending()):
+            return
+        if not world.excuses(Exemption.ONLY_EVICTED_CAN_LEAD, when=self._needs_evicted(conditions, votes)):
             survivors = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * bool(conditions[1])
             raise world.violation(
                 f"there is no leader, although {survivors} have been healthy since {self._since / US_PER_S:.1f} s, "
@@ -230,16 +233,19 @@ class MajorityChecker:
         """
         world, machine = self._world, self._world.machines[fact.node]
         nodes, users, _ = conditions = self._observe()
-        witness = users == nodes and not self._is_witness_defended_against(nodes)
+        witness = users == nodes
         if self._stopped or not self._calm or conditions != self._conditions or fact.node not in nodes:
             return
         last_contact = world.now - (machine.clock() - machine.core.quorum.evidence)
         if self._since > last_contact + LED_EVERY_US + 2 * machine.timing.delay:
             return
-        if self._has_met_a_change(last_contact):
-            return
         votes = world.checker.votes_of(set(nodes), witness=witness)
-        if votes is not None:
+        if votes is None:
+            return
+        needs_witness = world.checker.votes_of(set(nodes), witness=False) is None
+        if world.excuses(Exemption.WITNESS_DEFENDED, when=needs_witness and self._is_witness_defended_against(nodes)):
+            return
+        if not world.excuses(Exemption.FAULT_DURING_TIMING_CHANGE, when=self._has_met_a_change(last_contact)):
             survivors = ", ".join(f"node {node}" for node in sorted(nodes)) + " and the witness" * witness
             raise world.violation(
                 f"node {fact.node} lost quorum, although nothing else has happened since it last heard from "

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.history.facts import Fact
 
+from .exemptions import ExcusingWorld, Exemption
 from .guarantees import saved_guarantee_us
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
 
 
 class PreVoteChecker:
     """Checks when nodes grant pre-votes and when they challenge for the witness."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ExcusingWorld) -> None:
         self._world = world
         self._violation = world.violation
         # when each incarnation started, on the node's own clock, and the guarantee that it found in its store
@@ -57,14 +57,16 @@ class PreVoteChecker:
         core, now = machine.core, machine.clock()
         leader, sticky = core.state.leader, machine.timing.sticky
         began, saved_us = self._began[machine.node, machine.run_id]
-        if now < began + min(saved_us, sticky) and not transfer:
+        has_just_started = now < began + min(saved_us, sticky)
+        if has_just_started and not self._world.excuses(Exemption.PRE_VOTE_FOR_TRANSFER, when=transfer):
             raise self._violation(f"node {machine.node} granted node {candidate} a pre-vote right after it started")
         if core.state.leads and core.quorum.has_lease(now):
             raise self._violation(
                 f"node {machine.node} leads with a valid lease but granted node {candidate} a pre-vote"
             )
         has_leader = leader not in (NO_NODE, candidate, machine.node) and core.reachable(leader)
-        if has_leader and now - core.state.leader_contact_at < sticky and not transfer:
+        is_bound = has_leader and now - core.state.leader_contact_at < sticky
+        if is_bound and not self._world.excuses(Exemption.PRE_VOTE_FOR_TRANSFER, when=transfer):
             raise self._violation(
                 f"node {machine.node} can reach its leader, node {leader}, but granted node {candidate} a pre-vote"
             )

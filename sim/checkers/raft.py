@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from model.cluster.definition import initial_store_id
 from model.cluster.force_epochs import epoch_of, first_term, forced_node, format_epoch
 from model.cluster.vocabulary import GroupState, NodeId
+from model.cluster.votes import Configuration
 from model.history.facts import Fact
 from model.values import field_names
 from node.core.database.database import Database, DatabaseImage
@@ -39,6 +40,7 @@ from node.core.raft.state import RaftRole
 
 from . import guarantees
 from .committed_log import FIRST, CommittedLog, CommittedLogs, Quorums
+from .exemptions import ExcusingWorld, Exemption
 from .pre_votes import PreVoteChecker
 from .requests import RequestChecker
 from .votes import VoteChecker
@@ -46,7 +48,6 @@ from .witness import WitnessCheckers
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
 
     from .disks import DiskChecker
     from .resources import ResourceChecker
@@ -74,7 +75,7 @@ class RaftChecker:
 
     def __init__(
         self,
-        world: World,
+        world: ExcusingWorld,
         counts: dict[str, int],
         witnesses: WitnessCheckers,
         disks: DiskChecker,
@@ -100,6 +101,7 @@ class RaftChecker:
         self._stores_with_log = {initial_store_id(world.definition.id, node.id) for node in world.definition.nodes}
         self._prevented_runs: set[tuple[NodeId, int]] = set()
         self._handed_over: dict[tuple[NodeId, int], int] = {}  # (transfer target, term) -> time of TimeoutNow
+        self._witness_held_at: dict[NodeId, int] = {}  # at the latest such heartbeat, on the node's own clock
         self.pre_votes = PreVoteChecker(world)
         self.requests = RequestChecker(world, counts, self._histories.of(0), disks.sectors.catalogs)
 
@@ -220,6 +222,8 @@ class RaftChecker:
         """Check an outgoing heartbeat."""
         self._check_epoch_saved(machine, beat.term)
         guarantees.check_heartbeat(self._world, machine, beat)
+        if machine.core.witness is not None and machine.core.witness.hold is HoldState.HELD:
+            self._witness_held_at[machine.node] = machine.clock()
         if beat.quorum and beat.leader == machine.node:
             self._check_quorum_claim(machine, beat)
 
@@ -242,12 +246,16 @@ class RaftChecker:
     def _check_quorum_claim(self, machine: NodeProcess, beat: Heartbeat) -> None:
         """Check that a leader claims quorum only if it has heard from enough voters within `Timing.sticky`."""
         core = machine.core
-        if any(votes.witness for votes in core.state.log.quorums) and (
-            core.witness is None or core.witness.hold is not HoldState.HELD
-        ):
-            return  # it may have lost the witness during this event
         sent_us = core.beats.sent_at(beat.sequence)
-        if sent_us is not None and sent_us - core.quorum.evidence >= machine.timing.sticky:
+        if sent_us is None or sent_us - core.quorum.evidence < machine.timing.sticky:
+            return
+        has_witness = any(votes.witness for votes in core.state.log.quorums)
+        holds_witness = core.witness is not None and core.witness.hold is HoldState.HELD
+        held_at = self._witness_held_at.get(machine.node)
+        held_recently = held_at is not None and sent_us - held_at < machine.timing.sticky
+        # The heartbeat may have been made earlier in the event in which the node lost the witness.
+        has_just_lost = has_witness and held_recently and not holds_witness
+        if not self._world.excuses(Exemption.WITNESS_JUST_LOST, when=has_just_lost):
             raise self._violation(f"node {machine.node} claims quorum but has heard from too few voters")
 
     # Applied entries
@@ -273,7 +281,7 @@ class RaftChecker:
             self._committed_by(core, votes, done)
         history = self._histories.of(core.state.term)
         for index in range(max(done, log.snapshot_index) + 1, core.replica.applied + 1):
-            self._applied_entry(machine.node, log.entry(index), history)
+            self._applied_entry(machine.node, log.entry(index), history, epoch_of(core.state.term))
         self._applied[key] = core.replica.applied
         self._roles.compare(core.replica.database)
         self._same_database(core)
@@ -304,21 +312,25 @@ class RaftChecker:
         possible = [*before, *(command.configuration for command in newer if isinstance(command, Configure))]
         if not done and term in self._founded_terms:  # the event has founded the log
             possible += self._histories.of(term).quorums_at(FIRST - 1)[1]
-        for configuration in possible:
-            copies = 0
-            for voter in configuration.voters:
-                saved = self._world.machines[voter.node].saved
-                # Count stores that have since been wiped or have joined a later force epoch: they did hold the entry.
-                gone = saved.store != voter.store or epoch_of(saved.term) > epoch_of(term)
-                copies += gone or _holds(saved, index, term)
-            if copies >= configuration.quorum:
-                return
-            witness = self._witnesses.of(configuration)
-            if configuration.witness and copies + 1 >= configuration.quorum and witness.held(index, term):
-                return
-        raise self._violation(f"node {core.me} committed {term}:{index}, which no quorum of {before} has on disk")
+        if any(self._has_quorum(votes, index, term, with_lost_stores=False) for votes in possible):
+            return
+        may_have_had = any(self._has_quorum(votes, index, term, with_lost_stores=True) for votes in possible)
+        if not self._world.excuses(Exemption.COMMIT_ON_LOST_STORE, when=may_have_had):
+            raise self._violation(f"node {core.me} committed {term}:{index}, which no quorum of {before} has on disk")
 
-    def _applied_entry(self, node: NodeId, entry: Entry, history: CommittedLog) -> None:
+    def _has_quorum(self, configuration: Configuration, index: int, term: int, *, with_lost_stores: bool) -> bool:
+        """Return True if a quorum has saved an entry. A store is lost once wiped, or in a later force epoch."""
+        copies = 0
+        for voter in configuration.voters:
+            saved = self._world.machines[voter.node].saved
+            is_lost = saved.store != voter.store or epoch_of(saved.term) > epoch_of(term)
+            has_entry = saved.store == voter.store and _holds(saved, index, term)
+            copies += has_entry or (with_lost_stores and is_lost)
+        if configuration.witness:
+            copies += self._witnesses.of(configuration).held(index, term)
+        return copies >= configuration.quorum
+
+    def _applied_entry(self, node: NodeId, entry: Entry, history: CommittedLog, epoch: int) -> None:
         at = entry.index - FIRST
         if at < len(history.committed):
             known = history.committed[at]
@@ -331,7 +343,7 @@ class RaftChecker:
         before = history.last()
         history.committed.append(entry)
         database = self.requests.committed(history, entry)
-        self._roles.committed(database)
+        self._roles.committed(database, epoch, entry.index)
         self._disks.sectors.checkpoints.entry_committed(database, parts(entry.command)[-1])
         match entry.command:
             case AssignGroup() as command:
@@ -360,11 +372,14 @@ class RaftChecker:
         have been committed elsewhere.
         """
         node, incarnation, at = command.node, command.incarnation, (entry.index, entry.term)
-        ours = self._histories.of(entry.term) is history
-        if incarnation <= history.incarnations.get(node, 0) or (
-            ours and self._joined_by.setdefault((node, incarnation), at) != at
-        ):
+        is_inherited = self._histories.of(entry.term) is not history
+        is_repeated = incarnation <= history.incarnations.get(node, 0)
+        if not is_repeated and self._joined_by.get((node, incarnation), at) != at:
+            is_repeated = not self._world.excuses(Exemption.INHERITED_ADMISSION, when=is_inherited)
+        if is_repeated:
             raise self._violation(f"node {node} is admitted again with incarnation {incarnation}")
+        if not is_inherited:
+            self._joined_by[node, incarnation] = at
         history.incarnations[node] = incarnation
 
     # Leadership
@@ -377,8 +392,9 @@ class RaftChecker:
         machine = self._world.machines[fact.node]
         state = machine.core.state
         epoch = epoch_of(term)
-        if term < self._newest_term.get(epoch, 0) or state.term != term:
-            return  # the node froze before recording the fact, and the cluster has moved on
+        is_late = term < self._newest_term.get(epoch, 0) or term < state.term
+        if self._world.excuses(Exemption.LATE_ELECTION, when=is_late):
+            return  # the node froze before recording the fact
         self._newest_term[epoch] = term
         if epoch and term == first_term(epoch):
             self._was_forced(machine, term)

@@ -4,7 +4,7 @@
 - A refused request has no commands. Each command of an accepted one changes the database, so the check in a handler is
   never weaker than the precondition of its command.
 - No result is sent before its record is committed.
-- All replies to a request agree with each other and with its record, unless forced quorum has discarded entries.
+- All replies to a request agree with each other and with its record, unless two force epochs could decide it.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NodeId
 from model.operations import Operation
 from model.operations.definition import UNKNOWN_OUTCOME
@@ -28,11 +29,12 @@ from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER, not_recorded
 from .catalogs import CatalogChecker, DiskVersion, versions_in
 from .committed_log import CommittedLog
 from .database import problems
+from .exemptions import ExcusingWorld, Exemption
 from .one_cluster import OneClusterChecker
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
+
 
 _NOT_RESULTS: Final = frozenset({*UNKNOWN_OUTCOME, STARTED.code, NO_LEADER.code, BUSY.code, EXPIRED.code})
 _WANTED_STATES: Final = (SetDesired, SetResourceDesired, EvictMember)
@@ -56,9 +58,13 @@ class _Replay:
 class RequestChecker:
     """Follows the committed log of each force epoch, and the replies to the requests that were announced by `sent`."""
 
-    def __init__(self, world: World, counts: dict[str, int], log: CommittedLog, catalogs: CatalogChecker) -> None:
+    def __init__(
+        self, world: ExcusingWorld, counts: dict[str, int], log: CommittedLog, catalogs: CatalogChecker
+    ) -> None:
         self._catalogs = catalogs
+        self._world = world
         self._violation = world.violation
+        self._excuses = world.excuses
         self._counts = counts
         self._replays = {log: _Replay(Database.created(world.definition, images_written=True))}
         self._accepted = set(problems(self._replays[log].database, layout=True))
@@ -66,17 +72,23 @@ class RequestChecker:
         self._tickets: dict[tuple[NodeId, int], Request] = {}
         self._requests: dict[str, Operation] = {}
         self._results: dict[str, Outcome] = {}
+        self._of_one_epoch: set[str] = set()
+        """The requests that were first sent while all nodes were in the force epoch that is still the newest."""
 
     def forced(self, log: CommittedLog, saved: SavedState) -> None:
         """Start a force epoch from the forced node's snapshot."""
         assert saved.snapshot is not None, "a node without a database cannot force quorum"
         database = Database.decode(saved.snapshot.database)
         self._replays[log] = _Replay(database, dict(database.requests.records))
+        self._of_one_epoch.clear()
 
     def sent(self, node: NodeId, ticket: int, request: Request) -> None:
         """Note a request. One that the receiving node executes by itself has no record."""
         if request.id and not request.operation.SPEC.receiver:
             self._tickets[node, ticket] = request
+            epochs = {epoch_of(machine.saved.term) for machine in self._world.machines.values()}
+            if request.id not in self._requests and len(epochs) == 1:
+                self._of_one_epoch.add(request.id)
             self._requests[request.id] = request.operation
 
     def answered(self, leader: NodeProcess, message: Forwarded) -> None:
@@ -87,7 +99,8 @@ class RequestChecker:
             return
         committed = (replay.records.get(message.request) for replay in self._replays.values())
         was_discarded = any(record is not None and record.index <= decided.discarded for record in committed)
-        if not was_discarded:  # the record of a long operation may make room for later ones just as it ends
+        # The record of a long operation may make room for later ones just as it ends.
+        if not self._excuses(Exemption.RECORD_DISCARDED, when=was_discarded):
             raise self._violation(f"a result was sent without a record: {message.request}, {message.outcome.text!r}")
 
     def replied(self, node: NodeId, reply: Reply) -> None:
@@ -102,7 +115,8 @@ class RequestChecker:
     def _has_result(self, request: str, result: Outcome) -> None:
         first = self._results.setdefault(request, result)
         is_same = result in (first, not_recorded(first)) or first == not_recorded(result)  # that warning comes and goes
-        if not is_same and len(self._replays) == 1:
+        spans_epochs = len(self._replays) > 1 and request not in self._of_one_epoch
+        if not is_same and not self._excuses(Exemption.RESULT_ACROSS_EPOCHS, when=spans_epochs):
             raise self._violation(f"a request has two results: {request} got {first.text!r} and {result.text!r}")
 
     def committed(self, log: CommittedLog, entry: Entry) -> Database:
@@ -123,7 +137,7 @@ class RequestChecker:
             self._catalogs.committed(entry, before, replay.versions, database)
         has_changed = database.layout is not layout or database.rules is not rules
         for problem in problems(database, layout=has_changed or database.virtual.open_orders() != orders):
-            if problem not in self._accepted:
+            if not self._excuses(Exemption.INCONSISTENT_LAB, when=problem in self._accepted):
                 raise self._violation(f"the database is inconsistent: {problem}, after entry {entry.index}")
         return database
 
@@ -148,5 +162,6 @@ class RequestChecker:
             if commands and not result.ok:
                 raise self._violation(f"a refused request has commands: {commands} with {result.text!r}")
         for command in idle:
-            if isinstance(result, Outcome) or not isinstance(command, _WANTED_STATES):
+            waits = not isinstance(result, Outcome) and isinstance(command, _WANTED_STATES)
+            if not self._excuses(Exemption.ALREADY_WANTED, when=waits):
                 raise self._violation(f"an accepted request has a command without effect: {command} with {result}")

@@ -5,7 +5,7 @@ Step numbers refer to the reservation procedure in docs/explanation/fencing.md.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from model.cluster.definition import initiator_name
 from model.cluster.force_epochs import epoch_of_fencing_token
@@ -15,9 +15,7 @@ from node.core.fencing.disk_online import SPARE
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk
-
-if TYPE_CHECKING:
-    from sim.world.world import World
+from .exemptions import ExcusingWorld, Exemption
 
 _OUT: Final = "PERSISTENT RESERVE OUT "
 REGISTERS: Final = frozenset((_OUT + "REGISTER", _OUT + "REGISTER AND IGNORE EXISTING KEY"))
@@ -27,7 +25,7 @@ _TAKES: Final = frozenset((_OUT + "RESERVE", _OUT + "PREEMPT", _OUT + "PREEMPT A
 class ReservationChecker:
     """Follows one LUN through all its users, whose fencing tokens only rise."""
 
-    def __init__(self, world: World, lun: LunId) -> None:
+    def __init__(self, world: ExcusingWorld, lun: LunId) -> None:
         self._world = world
         self._violation = world.violation
         self._lun = lun
@@ -72,7 +70,8 @@ class ReservationChecker:
         if key is None:
             raise self._violation(f"a write to {self._name} was accepted from {entry.nexus}, which is not registered")
         unwritten = self._written <= key.fencing_token  # the newer owner has not written yet
-        if key.fencing_token < self._fence and not (unwritten and self._is_open_to(key.fencing_token)):
+        is_harmless = unwritten and use is None and self._is_open_to(key.fencing_token)
+        if key.fencing_token < self._fence and not self._world.excuses(Exemption.OLDER_EPOCH_ON_LUN, when=is_harmless):
             raise self._violation(
                 f"a write to {self._name} was accepted from node {key.node} with fencing token {key.fencing_token} "
                 f"after the owner with token {self._fence} had completed its takeover"
@@ -110,9 +109,9 @@ class ReservationChecker:
         """Check that step 3 precedes steps 4 and 5: no node takes a disk from a newer fencing token."""
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
-        if key is None or (key.fencing_token == SPARE and victim is None):
-            return  # a foreign initiator, or a node clearing a foreign reservation
-        if key.fencing_token < self._fence and not self._is_open_to(key.fencing_token):
+        if key is None:
+            return  # a foreign initiator
+        if key.fencing_token < self._fence and not self._may_take_late(key, victim):
             raise self._violation(
                 f"node {key.node} took {self._name} with fencing token {key.fencing_token} "
                 f"after the owner with token {self._fence} had completed its takeover"
@@ -122,6 +121,12 @@ class ReservationChecker:
                 f"on {self._name}, node {key.node} used fencing token {key.fencing_token} to preempt token "
                 f"{victim.fencing_token} (node {victim.node})"
             )
+
+    def _may_take_late(self, key: ReservationKey, victim: ReservationKey | None) -> bool:
+        excuses = self._world.excuses
+        if excuses(Exemption.SPARE_KEY, when=key.fencing_token == SPARE and victim is None):
+            return True
+        return excuses(Exemption.OLDER_EPOCH_ON_LUN, when=self._is_open_to(key.fencing_token))
 
     def online(self, name: str, node: NodeId, fencing_token: int) -> None:
         """Check that the LUN was reserved for a new user, and that earlier registrations are gone."""

@@ -3,25 +3,30 @@
 The disk must come online first, dependencies must be respected, and only one fencing token may be active at a time. The
 checks use resource calls, the resource monitors and the cluster database, never a node's own view. A node must follow
 the resources in its copy of the database while it runs the role. One that is stopping a role keeps those that it had.
+
+A node may apply several entries in one event, and act on each. Its calls are seen before those entries are, so a call
+that does not fit the last entry waits until it can be compared with the others.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from model.cluster.definition import Role
 from model.cluster.dependencies import is_satisfied
+from model.cluster.force_epochs import epoch_of
 from model.cluster.resources import SERVICES, EntryPoint, ResourceDefinition, disk_name
 from model.cluster.vocabulary import FencingToken, GroupState, NodeId, ResourceState
 from model.history.facts import Fact
+
+from .exemptions import ExcusingWorld, Exemption
 
 if TYPE_CHECKING:
     from node.core.database.database import Database, Group
     from node.core.interface.commands import ReportGroup
     from node.core.interface.effects import CallResource
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
 
 
 def _stranded(role: Role, provider: str, running: Iterable[str]) -> str:
@@ -35,10 +40,20 @@ def _stranded(role: Role, provider: str, running: Iterable[str]) -> str:
     return ""
 
 
+class _OnlineCall(NamedTuple):
+    """An Online call, the resources that were online, and the entries before the last that its event applied."""
+
+    call: CallResource
+    description: str
+    online: frozenset[str]
+    epoch: int
+    earlier_entries: range
+
+
 class ResourceChecker:
     """Checks all roles that consist of resources."""
 
-    def __init__(self, world: World, counts: dict[str, int]) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int]) -> None:
         self._world = world
         self._violation = world.violation
         self._counts = counts
@@ -49,16 +64,20 @@ class ResourceChecker:
         # by group, fencing token and revision
         self._reports: dict[tuple[str, FencingToken, int], dict[str, ResourceState]] = {}
         self._new: set[str] = set()  # groups with a report applied during this event
+        self._roles_after: dict[tuple[int, int], dict[str, Group]] = {}  # by force epoch and index
+        self._waiting: list[_OnlineCall] = []
         self.applied: dict[NodeId, int] = {}
         """The index that each node had applied before its present event."""
 
-    def committed(self, database: Database) -> None:
-        """Note the definitions of the roles after a committed entry."""
-        for group in database.groups.values():
-            if group.resources:
-                known = self._definitions.setdefault((group.name, group.fencing_token), [])
-                if not known or known[-1] is not group.definition:
-                    known.append(group.definition)
+    def committed(self, database: Database, epoch: int, index: int) -> None:
+        """Note the roles after a committed entry, and check the calls that have waited for that entry."""
+        roles = {name: group for name, group in database.groups.items() if group.resources}
+        self._roles_after[epoch, index] = roles
+        for group in roles.values():
+            known = self._definitions.setdefault((group.name, group.fencing_token), [])
+            if not known or known[-1] is not group.definition:
+                known.append(group.definition)
+        self._check_waiting_calls()
 
     def disk_online(self, fact: Fact) -> None:
         name = str(fact.get("group"))
@@ -66,9 +85,8 @@ class ResourceChecker:
         if group is not None and group.resources:
             self._reserved.add((name, FencingToken(int(fact.get("fencing_token") or 0)), fact.node))
 
-    def _candidates(self, machine: NodeProcess, call: CallResource) -> list[Role]:
-        """Return the definitions of a role of which a node must be following one."""
-        group = machine.core.replica.database.groups.get(call.group)
+    def _candidates(self, group: Group | None, call: CallResource) -> list[Role]:
+        """Return the definitions of a role of which a node that knows `group` must be following one, newest last."""
         if group is None or group.fencing_token != call.fencing_token:
             return self._definitions[call.group, call.fencing_token]
         earlier = self._definitions.get((call.group, call.fencing_token), []) if group.leaves else []
@@ -99,23 +117,54 @@ class ResourceChecker:
         old = [name for name, fencing_token in others.items() if fencing_token != call.fencing_token]
         if old:
             raise self._violation(f"{resource} goes online while {old[0]} is online with another fencing token")
-        roles = [role for role in self._candidates(machine, call) if call.resource in role.resources]
-        # A node that applies several entries in one event follows each of them, but only the last is visible here.
-        is_catching_up = machine.core.replica.applied - self.applied.get(machine.node, 0) > 1
-        if not roles and not is_catching_up:
-            raise self._violation(f"{resource} goes online, but an operator has removed or changed it")
-        if roles and not is_satisfied(call.resource.needs(), {disk_name(roles[0].disk.lun), *others}):
-            raise self._violation(
-                f"{resource} goes online, but its dependency {call.resource.depends} is not satisfied"
-            )
+        replica = machine.core.replica
+        earlier_entries = range(self.applied.get(machine.node, 0) + 1, replica.applied)
+        start = _OnlineCall(call, resource, frozenset(others), epoch_of(machine.core.state.term), earlier_entries)
+        if (role := self._role_with(replica.database.groups.get(call.group), call)) is not None:
+            self._check_dependencies(start, role)
+        else:
+            self._waiting.append(start)
+            self._check_waiting_calls()
         for name in others.keys() - {call.resource.name} if call.resource.type in SERVICES else ():
             if self._started[machine.node, call.group, name].type in SERVICES:
                 raise self._violation(f"{resource} goes online while {name} uses the same disk")
         self._started[machine.node, call.group, call.resource.name] = call.resource
 
+    def _role_with(self, group: Group | None, call: CallResource) -> Role | None:
+        """Return a definition that has the called resource, and that a node which knows `group` may follow."""
+        *earlier, newest = self._candidates(group, call)
+        if call.resource in newest.resources:
+            return newest
+        matching = [role for role in earlier if call.resource in role.resources]
+        return matching[0] if self._world.excuses(Exemption.STOPPING_ROLE, when=bool(matching)) else None
+
+    def _check_waiting_calls(self) -> None:
+        """Check each call whose entries have all been seen. Another node may apply them if the caller has died."""
+        for start in tuple(self._waiting):
+            entries = start.earlier_entries
+            if not entries or (start.epoch, entries[-1]) in self._roles_after:
+                self._waiting.remove(start)
+                self._check_against_earlier_entries(start)
+
+    def _check_against_earlier_entries(self, start: _OnlineCall) -> None:
+        for index in start.earlier_entries:
+            group = self._roles_after.get((start.epoch, index), {}).get(start.call.group)
+            if group is not None and (role := self._role_with(group, start.call)) is not None:
+                self._check_dependencies(start, role)
+                return
+        raise self._violation(f"{start.description} goes online, but an operator has removed or changed it")
+
+    def _check_dependencies(self, start: _OnlineCall, role: Role) -> None:
+        resource = start.call.resource
+        if not is_satisfied(resource.needs(), {disk_name(role.disk.lun), *start.online}):
+            raise self._violation(
+                f"{start.description} goes online, but its dependency {resource.depends} is not satisfied"
+            )
+
     def _goes_offline(self, machine: NodeProcess, call: CallResource, others: dict[str, FencingToken]) -> None:
-        dependents = [_stranded(role, call.resource.name, others) for role in self._candidates(machine, call)]
-        if all(dependents):
+        group = machine.core.replica.database.groups.get(call.group)
+        dependents = [_stranded(role, call.resource.name, others) for role in self._candidates(group, call)]
+        if dependents[-1] and not self._world.excuses(Exemption.STOPPING_ROLE, when=not all(dependents)):
             raise self._violation(
                 f"{self._describe(machine, call)} goes offline before {dependents[-1]}, which needs it"
             )
@@ -132,12 +181,14 @@ class ResourceChecker:
         """Check that the database holds the resource states of the newest report, regardless of arrival order."""
         while self._new:
             group = database.groups.get(self._new.pop())
-            # Until the owner has followed a change, a resource may be a new one with the name of a reported one.
-            if group is None or not group.runs or group.reported_edition < group.edition:
+            if group is None or not group.runs:
                 continue
+            # Until the owner has followed a change, a resource may be a new one with the name of a reported one.
+            is_earlier = group.reported_edition < group.edition
             reported = self._reports.get((group.name, group.fencing_token, group.revision), {})
             for resource in group.resources:
-                if reported.get(resource.name, resource.state) is not resource.state:
+                differs = reported.get(resource.name, resource.state) is not resource.state
+                if differs and not self._world.excuses(Exemption.REPORT_OF_EARLIER_EDITION, when=is_earlier):
                     text = f"the database has {resource.name} as {resource.state.name}, and report {group.revision} of "
                     raise self._violation(
                         f"{group.name}: {text}the owner with token {group.fencing_token} "

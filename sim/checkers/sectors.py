@@ -25,12 +25,12 @@ from sim.world.medium import ZEROS
 from .catalogs import CatalogChecker
 from .checkpoints import CheckpointChecker
 from .disk_state import CheckedDisk, DiskState, describe_sector
+from .exemptions import ExcusingWorld, Exemption
 from .journals import JournalChecker
 from .stored_disk import CURRENT, StoredDisk
 
 if TYPE_CHECKING:
     from sim.world.interface import MediumChange, VmInstance
-    from sim.world.world import World
 
 
 class _NamedExtent(NamedTuple):
@@ -49,13 +49,14 @@ def _sectors(lba: int, data: bytes) -> dict[int, bytes]:
 class SectorChecker:
     """Compares the LUNs with the model of each disk. `disks`, and each instance's `uses`, are by disk id."""
 
-    def __init__(self, world: World, counts: dict[str, int]) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int]) -> None:
         self._world = world
         self._violation = world.violation
+        self._excuses = world.excuses
         self.disks: dict[int, DiskState] = {}
         self.uses: dict[VmInstance, dict[int, CheckedDisk]] = {}
         self._extents: dict[LunId, list[_NamedExtent]] = {}
-        self.journals = JournalChecker(world.violation)
+        self.journals = JournalChecker(world)
         self.checkpoints = CheckpointChecker(world, counts, self.disks)
         self.catalogs = CatalogChecker(world, counts, self.disks)
 
@@ -83,18 +84,23 @@ class SectorChecker:
         use = self.uses[vm][request.disk]
         name = use.disk.name
         if data is None:
-            if not self.checkpoints.detaches(vm, request.disk):
+            if not self._excuses(Exemption.DETACHED_DISK, when=self.checkpoints.detaches(vm, request.disk)):
                 raise self._violation(f"a guest got an I/O error for sector {request.lba} of {name}")
             return
         self.checkpoints.count("sector requests")
         if isinstance(request, WriteDisk):
             missing = use.unwritten.keys() & _sectors(request.lba, request.data)
-            if missing and not use.disk.removed:
+            if missing and not self._excuses(Exemption.WRITE_TO_DELETED_DISK, when=use.disk.removed):
                 raise self._violation(f"a write was acknowledged, but sector {min(missing)} of {name} lacks it")
-        elif use.is_current:
-            found = _sectors(request.lba, data)
-            for sector in range(request.lba, request.lba + request.blocks):
-                self._compare("a guest read the wrong data", use.disk, CURRENT, sector, found.get(sector, b""))
+        else:
+            self._check_read(use, request, data)
+
+    def _check_read(self, use: CheckedDisk, request: ReadDisk, data: bytes) -> None:
+        found = _sectors(request.lba, data)
+        sectors = range(request.lba, request.lba + request.blocks)
+        wrong = [sector for sector in sectors if found.get(sector) != use.disk.current.sector(sector)]
+        if wrong and not self._excuses(Exemption.FENCED_READ, when=not use.is_current):
+            self._compare("a guest read the wrong data", use.disk, CURRENT, wrong[0], found.get(wrong[0], b""))
 
     def _compare(self, problem: str, disk: DiskState, view: int, sector: int, found: bytes) -> None:
         expected = disk.views[view].sector(sector)
@@ -134,7 +140,7 @@ class SectorChecker:
         extents = self._extents.get(lun, [])
         touched = [extent for extent in extents if extent.start < blocks.stop and blocks.start < extent.stop]
         for extent in tuple(touched):
-            if self._is_discarded(extent, node):
+            if self._excuses(Exemption.DISCARDED_SAVED_STATE, when=self._is_discarded(extent, node)):
                 touched.remove(extent)
                 extents.remove(extent)
         return touched

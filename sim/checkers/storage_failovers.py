@@ -12,16 +12,17 @@ from model.history.fact_codes import FactCode
 from node.core.interface.commands import AssignGroup
 from node.core.interface.effects import Save
 
+from .exemptions import ExcusingWorld, Exemption
 from .time_limits import timings_since
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
+
 
 CAUSES: Final = (FactCode.STORAGE_LOST, FactCode.DISK_FAILED)
 
 
-def check_proposals(world: World, machine: NodeProcess, save: Save) -> None:
+def check_proposals(world: ExcusingWorld, machine: NodeProcess, save: Save) -> None:
     """Check the assignments that a leader appends to its log. They may commit much later."""
     state = machine.core.state
     if not state.leads:
@@ -32,7 +33,7 @@ def check_proposals(world: World, machine: NodeProcess, save: Save) -> None:
             _check(world, machine, command)
 
 
-def _check(world: World, leader: NodeProcess, command: AssignGroup) -> None:
+def _check(world: ExcusingWorld, leader: NodeProcess, command: AssignGroup) -> None:
     group = leader.core.replica.database.groups.get(command.group)
     if group is None or group.owner == command.owner or command.code not in CAUSES:
         return
@@ -40,11 +41,11 @@ def _check(world: World, leader: NodeProcess, command: AssignGroup) -> None:
     lost_at = owner.array_lost_at
     if lost_at is None or not leader.core.node_status.is_alive(leader.core.replica.database.members[group.owner]):
         return  # the owner has storage, or the group has another reason to leave
+    # Heartbeats may be this late, so the leader may be acting on an earlier loss.
     detection_us = max(timing.detection for timing in timings_since(world, owner.array_answered_at))
-    if world.now - owner.array_answered_at < detection_us:
-        return  # heartbeats may be this late, so the leader may be acting on an earlier loss
+    is_recent = world.now - owner.array_answered_at < detection_us
     reached_at = world.machines[command.owner].array_answered_at
-    if reached_at < lost_at:
+    if reached_at < lost_at and not world.excuses(Exemption.RECENT_STORAGE_LOSS, when=is_recent):
         name = world.definition.node_name
         raise world.violation(
             f"{group.name} fails over for lack of storage to {name(command.owner)}, which last reached the array at "

@@ -14,13 +14,13 @@ from node.core.interface.commands import Configure
 from node.core.interface.saved_state import SavedState
 
 from .committed_log import Quorums, after
+from .exemptions import ExcusingWorld, Exemption
 from .witness import WitnessCheckers, WitnessContents
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
 
 
 THE_WITNESS: Final = NodeId(0)
@@ -74,7 +74,7 @@ class SurvivorChecker:
     Whenever a configuration change is saved, the checker tries every subset of the nodes, with and without the witness.
     """
 
-    def __init__(self, world: World, counts: dict[str, int], witnesses: WitnessCheckers) -> None:
+    def __init__(self, world: ExcusingWorld, counts: dict[str, int], witnesses: WitnessCheckers) -> None:
         self._world = world
         self._violation = world.violation
         self._counts = counts
@@ -130,7 +130,7 @@ class SurvivorChecker:
 
     def check(self, committed: tuple[int, int]) -> None:
         """Check every set of survivors. `committed` is the term and index of the newest known committed entry."""
-        if max(self._world.machines) > MAX_NODES:
+        if self._world.excuses(Exemption.TOO_MANY_SURVIVOR_SETS, when=max(self._world.machines) > MAX_NODES):
             return
         logs = self._logs()
         committed = self._committed(logs, committed)

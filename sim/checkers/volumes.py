@@ -14,17 +14,17 @@ from model.storage.scsi import Nexus
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk
+from .exemptions import ExcusingWorld, Exemption
 from .reservations import REGISTERS
 
 if TYPE_CHECKING:
     from sim.world.interface import MediumChange
-    from sim.world.world import World
 
 
 class VolumeChecker:
     """Checks one Cluster Shared Volume and the claims on it."""
 
-    def __init__(self, world: World, lun: LunId) -> None:
+    def __init__(self, world: ExcusingWorld, lun: LunId) -> None:
         self._world = world
         self._violation = world.violation
         self._lun = lun
@@ -120,9 +120,10 @@ class VolumeChecker:
         """
         first = max((first for first in self._claims if first < change.blocks.start), default=None)
         if first is not None:
-            valid = [claim for claim in self._claims[first] if claim.fencing_token >= self._used.get(first, 0)]
+            claims = self._claims[first]
+            valid = [claim for claim in claims if claim.fencing_token >= self._used.get(first, 0)]
             own = [claim.fencing_token for claim in valid if claim.disk in disks]
-            if own:
+            if claims[-1].disk in disks or self._world.excuses(Exemption.LATE_WRITE_TO_EXTENT, when=bool(own)):
                 self._used[first] = max(own)
                 return
         raise self._violation(

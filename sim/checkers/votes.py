@@ -18,14 +18,15 @@ from .witness import WitnessCheckers
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
-    from sim.world.world import World
+
+    from .exemptions import ExcusingWorld
 
 
 class VoteChecker:
     """Checks the configuration changes that leaders propose and commit."""
 
     def __init__(
-        self, world: World, counts: dict[str, int], witnesses: WitnessCheckers, histories: CommittedLogs
+        self, world: ExcusingWorld, counts: dict[str, int], witnesses: WitnessCheckers, histories: CommittedLogs
     ) -> None:
         self._world = world
         self._violation = world.violation

@@ -120,6 +120,7 @@ def run_one(campaign: Campaign, seed: int) -> SeedResult:
         verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True, judged=True)
     coverage = coverage_of(verdict.performed, verdict.facts)
     coverage.add_orders(verdict.counts)
+    coverage.exemptions.update(verdict.exemptions)
     return SeedResult(
         seed, verdict.broken, verdict.virtual_s, time.process_time() - began, verdict.events, verdict.healed_s,
         coverage.as_json(),

@@ -41,6 +41,7 @@ class Coverage:
     pairs: Counter[str] = field(default_factory=Counter)
     transitions: Counter[str] = field(default_factory=Counter)
     orders: Counter[str] = field(default_factory=Counter)
+    exemptions: Counter[str] = field(default_factory=Counter)
 
     def add(self, other: Coverage) -> None:
         self.facts.update(other.facts)
@@ -48,6 +49,7 @@ class Coverage:
         self.pairs.update(other.pairs)
         self.transitions.update(other.transitions)
         self.orders.update(other.orders)
+        self.exemptions.update(other.exemptions)
 
     def add_orders(self, counts: Mapping[str, int]) -> None:
         """Add the orders on virtual disks that are among a verdict's counts."""
@@ -68,7 +70,7 @@ class Coverage:
         return Coverage(*(Counter(values.get(name, {})) for name in _PARTS))
 
 
-_PARTS: Final = ("facts", "faults", "pairs", "transitions", "orders")
+_PARTS: Final = ("facts", "faults", "pairs", "transitions", "orders", "exemptions")
 
 
 def coverage_of(schedule: Iterable[ScheduledAction], facts: Iterable[Fact]) -> Coverage:

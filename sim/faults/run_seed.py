@@ -58,6 +58,7 @@ class SeedVerdict:
     faults: dict[str, int] = field(default_factory=dict)
     facts: list[Fact] = field(default_factory=list)
     performed: tuple[ScheduledAction, ...] = ()
+    exemptions: dict[str, int] = field(default_factory=dict)
     judged: RunVerdict | None = None
     """The verdict on its history, if that was recorded and the checkers have passed the seed."""
 
@@ -299,6 +300,7 @@ def run_history(
         events=world.events,
         healed_s=healed,
         counts=counts,
+        exemptions=dict(world.excused),
         faults=faults,
         facts=world.facts if keep_facts else [],
         performed=tuple(play.performed),

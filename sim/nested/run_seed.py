@@ -173,6 +173,7 @@ def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: flo
         events=nested.hosts.events,
         healed_s=healed,
         counts=counts,
+        exemptions=dict(nested.hosts.excused + nested.guests.excused),
         faults=faults,
         facts=facts,
         performed=performed,

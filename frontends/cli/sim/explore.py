@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import sys
+import textwrap
 import time
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +20,7 @@ from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.options import Duration, FiniteRange
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES
 from model.values import replace
+from sim.checkers.exemptions import Exemption
 from sim.explore.campaign import (
     Campaign,
     CampaignFile,
@@ -245,6 +249,7 @@ class _Screen:
             "deaths": report.deaths,
             "coverage": report.coverage.as_json(),
             "pairs_never_met": report.coverage.pairs_never_met(),
+            "exemptions": _exemptions_json(report.coverage.exemptions),
         }
         if self._json:
             print(json.dumps(values))
@@ -257,6 +262,25 @@ class _Screen:
             print(line)
         if self._assignment.plan.disk_work:
             print("\n".join(order_table(report.coverage)))
+        for line in _exemption_table(report.coverage.exemptions):
+            print(line)
+
+
+def _exemptions_json(counts: Counter[str]) -> dict[str, dict[str, int | str]]:
+    return {exemption.label: {"count": counts[exemption.label], "reason": exemption.value} for exemption in Exemption}
+
+
+def _exemption_table(counts: Counter[str]) -> Iterator[str]:
+    """Yield a line for each exemption that applied, most frequent first, and then the names of the others."""
+    applied = [exemption for exemption in Exemption if counts[exemption.label]]
+    applied.sort(key=lambda exemption: -counts[exemption.label])
+    if applied:
+        yield f"{'exemptions':28}{'applied':>8}   what the checkers let pass"
+    for exemption in applied:
+        yield f"{exemption.label:28}{counts[exemption.label]:8}   {exemption.value}"
+    never = ", ".join(exemption.label for exemption in Exemption if exemption not in applied)
+    text = f"exemptions that never applied: {never or 'none'}"
+    yield from textwrap.wrap(text, width=120, subsequent_indent="  ", break_on_hyphens=False)
 
 
 def _seed_json(done: SeedResult) -> dict[str, Any]:
