@@ -124,7 +124,7 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
 
 def scenario_of(name: str, result: ChaosResult) -> Scenario:
     """Return the scenario that replays a chaos run."""
-    from orchestrator.chaos.thresholds import SUSPENDED
+    from runs.chaos.thresholds import SUSPENDED
 
     lab = lab_for_scenarios(result.start)
     if not result.criteria.watch:  # no step can suspend the thresholds of a guest cluster

@@ -113,9 +113,8 @@ def action_of(keys: Mapping[str, Any]) -> Action:
     kind = KINDS[values.pop("do")]
     if issubclass(kind, Fault):
         return kind.from_values(values)
-    via = values.pop("via", "")
-    retry = values.pop("retry", False)
-    return Submit(kind.from_values(values), via, retry)
+    sending = {key: values.pop(key) for key in Submit.__struct_fields__ if key in values}
+    return Submit(kind.from_values(values), **sending)
 
 
 def describe_action(action: Action) -> str:

@@ -1,1 +1,1 @@
-"""`hvc chaos`: injects random faults into a running lab while clients write, repairs them, and gives a verdict."""
+"""`hvc chaos` in a running lab. `runs.chaos` chooses and plays the attacks."""

@@ -12,13 +12,12 @@ from typing import Final
 from model.formats.html_page import report_templates
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
+from runs.chaos.attacks import KINDS
 from runs.verdict.gaps import ClientStats
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import ClientKind, HistoryRecord, RequestEnded, RequestOutcome
 from runs.verdict.report import context_lines
 from runs.verdict.timeline import RunTimeline
-
-from .attacks import KINDS
 
 LEFT: Final = 52
 RIGHT: Final = 1090

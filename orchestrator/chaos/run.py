@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -15,13 +13,10 @@ from model import operations as op
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
-from model.formats.counts import count
 from model.formats.wording import listed
 from model.operations.cluster import require_cluster
 from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
-from model.scenario.faults import KillApplications
-from model.scenario.guest_aims import ALL, LEADER
 from model.scenario.link_changes import fault_of
 from model.scenario.scenario import ScenarioStep
 from model.status import health
@@ -33,47 +28,32 @@ from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.process_faults import process_faults
 from orchestrator.recording.recorder import RunRecorder
-from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
+from runs.chaos.attacks import Attack, possible_attacks
+from runs.chaos.guest_attacks import guest_attacks
+from runs.chaos.plan import USUAL_SECONDS, ChaosPlan, play
 from runs.recording.recorder import RecorderOptions
+from runs.recording.schedule import FaultSchedule
 from runs.recording.visible_faults import link_fault
 from runs.verdict.application import FAILS_OVER
 from runs.verdict.availability import ACCOUNTED
 from runs.verdict.judge import RunVerdict
-from runs.verdict.records import FaultsPlanned
 from runs.verdict.writes import NO_LOSS
-
-from . import thresholds
-from .attacker import Attacker
-from .attacks import Attack, AttackRound, draw_rounds, opening_round, possible_attacks, select
-from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s, guest_attacks
 
 MAX_SECONDS: Final = 2 * 3600.0
 """Bounds the history's file, which grows by up to 100 MB an hour."""
-USUAL_SECONDS: Final = 120.0
 POLL_S: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
-class ChaosOptions:
-    """The options of `hvc chaos`, whose help describes them. Times are real seconds.
+class ChaosOptions(ChaosPlan):
+    """The options of `hvc chaos`, whose help describes them. Times are real seconds."""
 
-    If `seconds` is None, faults of guests are injected until a covering set is finished, and others for USUAL_SECONDS.
-    """
-
-    seconds: float | None
-    seed: int
-    criteria: Criteria
-    kinds: tuple[str, ...] = ()
-    targets: tuple[str, ...] = ()
-    risky: bool = False
-    overlap: int = 1
     interval_s: float | None = None
     history: Path | None = None
     lab_variables: Mapping[str, str] = field(default_factory=dict)
     """The environment variables with which `hvc` selects this lab in the user's commands."""
-    hold_s: float | None = None
     must_be_stopped: bool = False
     """The caller of a watch sets `stop` after its last fault, so a watch that ends sooner cannot pass."""
 
@@ -126,79 +106,35 @@ class ChaosRun:
         options = self._options
         start = await until_healthy(clusters)
         require_cluster(start[0].definition)
-        kinds = options.kinds or (GUEST_KINDS if options.criteria.client else ())
         if options.criteria.client and not start[0].definition.real_vms:
             remedy = "give a VM an `image`, or use --workload and --verify"
             raise Failure(
                 Exit.USAGE, "--client tests the application in VMs with an image, but the lab has none", remedy
             )
-        require_failover = not options.targets and (not kinds or "kill" in map(str.lower, kinds))
-        recorder = self._recorder(clusters, replace(options.criteria, require_failover=require_failover))
-        schedule = FaultSchedule(self._driver)
+        recorder = self._recorder(clusters, options.judged_criteria())
+        schedule = FaultSchedule([snapshot.definition for snapshot in start], recorder.clock)
         healthy_s = await healthy_limit_s(clusters)
         if not options.criteria.client:  # a wrong option must fail before the run begins
-            self._select(await all_attacks(clusters, start), risky=options.risky)
+            options.select(await all_attacks(clusters, start), risky=options.risky)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
             clusters[0].injector.application = run.application
+            clusters[0].injector.stale_clients.vms = recorder.vms_with_room
             possible = await all_attacks(clusters, start, run.application)
-            attacks = self._select(possible, risky=options.risky)
-            matching = self._select(possible, risky=True)
-            opening = [opening_round(matching, start[0])] if require_failover else []
-            covering = self._covering_set(attacks, recorder)
-            if covering:
-                recorder.history.add(FaultsPlanned(len(opening) + len(covering)))
-            rounds, seconds = self._plan(attacks, covering)
+            options.select(possible, risky=options.risky)
             self.began.set()
             _schedule_start(start, recorder, schedule)
-            attacker = Attacker(
+            has_recovered = await play(
+                options,
+                possible,
                 clusters,
-                attacks,
                 recorder,
                 schedule,
                 self.stop,
                 recovery_s=run.recovery_s,
-                hold_s=options.hold_s,
                 application=run.application,
             )
-            async with thresholds.suspended(list(zip(clusters, start, strict=True)), recorder, schedule):
-                await attacker.run(itertools.chain(opening, rounds), recorder.timeline.begin_s + seconds)
-            tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
-            if untried := {attack.kind for attack in possible} - tried:
-                recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")
-            if left_out := [str(attack) for attack in matching if attack not in attacks]:
-                recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
-            verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=attacker.is_unrecovered)
+            verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=not has_recovered)
         return _result(run, verdict, start, schedule)
-
-    def _select(self, possible: Sequence[Attack], *, risky: bool) -> list[Attack]:
-        options = self._options
-        if options.criteria.client and not options.kinds:
-            possible = [attack for attack in possible if attack.kind in GUEST_KINDS]
-        guests = {attack.target for attack in possible if attack.kind in GUEST_KINDS}
-        targets = options.targets
-        if len(guests) == 1:  # a single guest has no attacks for the aims, since they would all be the same
-            targets = tuple(min(guests) if target in (ALL, LEADER) else target for target in targets)
-        return select(possible, kinds=options.kinds, targets=targets, risky=risky)
-
-    def _covering_set(self, attacks: Sequence[Attack], recorder: RunRecorder) -> list[AttackRound]:
-        """Return and announce the rounds that a run against guests must play. A run against hosts has none."""
-        options = self._options
-        if not options.criteria.client and any(attack.kind not in GUEST_KINDS for attack in attacks):
-            return []
-        covering = covering_rounds(attacks, options.seed)
-        minutes = math.ceil(estimate_s(covering, options.hold_s or DEFAULT_HOLD_S) / 60)
-        recorder.say(f"a covering set has {count(len(covering), 'fault')}, and takes about {minutes} min")
-        if not options.kinds and all(attack.kind != KillApplications.NAME for attack in attacks):
-            recorder.note("the application was never killed, which needs images from `hvc vhd build` without --system")
-        return covering
-
-    def _plan(self, attacks: Sequence[Attack], covering: Sequence[AttackRound]) -> tuple[Iterable[AttackRound], float]:
-        """Return the rounds, and the time after which none begins."""
-        options = self._options
-        if covering and options.seconds is None:
-            return covering, math.inf
-        drawn = draw_rounds(attacks, options.seed, options.overlap)
-        return itertools.chain(covering, drawn), options.seconds or USUAL_SECONDS
 
     async def _watch(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
         options = self._options

@@ -18,6 +18,7 @@ from model.scenario.faults import CutGuestPower, KillProcess
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
+from runs.recording.schedule import FaultSchedule
 from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
 from runs.verdict import records as rec
 from runs.verdict.timeline import GUEST_NODE
@@ -26,7 +27,6 @@ from runtime.process.link_store import wall_clock_us
 from .cluster_evidence import ClusterEvidence
 from .process_faults import own_disconnection, process_fault, process_faults
 from .recorder import RunRecorder
-from .schedule import FaultSchedule
 
 POLL_S: Final = 0.2
 
@@ -37,7 +37,7 @@ class FaultWatcher:
     def __init__(self, recorder: RunRecorder) -> None:
         self._recorder = recorder
         self._driver = recorder.clusters[rec.HOSTS].observer.driver
-        self.schedule = FaultSchedule(self._driver)
+        self.schedule = FaultSchedule([cluster.snapshot.definition for cluster in recorder.clusters], recorder.clock)
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
         self._began_us = wall_clock_us()

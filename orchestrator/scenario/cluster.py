@@ -1,12 +1,14 @@
-"""Observes one cluster of a scenario."""
+"""One cluster of a running lab, as scenarios and chaos runs use it."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
-from model.cluster.definition import initiator_name
+from model.cluster.definition import ClusterDefinition, initiator_name
 from model.history.facts import FactKind
+from model.scenario.actions import Action
+from model.scenario.faults import CutLinks, DegradeLinks, GuestFault
 from model.scenario.scenario import (
     Expectation,
     Observation,
@@ -14,11 +16,14 @@ from model.scenario.scenario import (
     with_clients,
     with_events,
 )
+from model.status.health import LabState
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.observe.tables.array_status import conflicts, is_write
+from orchestrator.operate.faults.links import bypass_warnings
+from runs.scenario.lab import Injection
 from runtime.process.link_store import wall_clock_us
 
 from .injector import LabFaultInjector, Orchestrator
@@ -28,7 +33,7 @@ LAST_FACTS: Final = 100
 
 
 class ClusterUnderTest:
-    """One cluster with its observer and fault injector."""
+    """One cluster with its observer and fault injector. Implements `ChaosCluster`."""
 
     def __init__(
         self,
@@ -40,6 +45,25 @@ class ClusterUnderTest:
         self.driver = driver
         self.observer = observer
         self.injector = LabFaultInjector(driver, observer, progress, orchestrator)
+
+    @property
+    def definition(self) -> ClusterDefinition:
+        return self.driver.definition
+
+    async def state(self, *, clients: bool = False) -> LabState:
+        return (await (self.observer.snapshot() if clients else self.observer.poll_all())).lab_state()
+
+    async def perform(self, action: Action) -> str:
+        before = self.injector.fault_state()
+        await self.injector.inject(action)
+        await self.injector.until_answered()
+        return Injection(self.injector.fault_state() != before, self.injector.last_reply, ()).why_no_effect(action)
+
+    async def with_vm_names(self, fault: GuestFault) -> GuestFault:
+        return await self.injector.with_vm_names(fault)
+
+    def not_emulated(self, action: Action) -> Sequence[str]:
+        return bypass_warnings(self.driver, action) if isinstance(action, CutLinks | DegradeLinks) else ()
 
     async def observe(self, expect: Expectation | None = None) -> Observation:
         """Observe the cluster. Probe clients and read facts or the array's journal only if `expect` requires it."""

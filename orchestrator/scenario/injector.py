@@ -11,7 +11,7 @@ rules in `model.scenario.injection`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
@@ -50,6 +50,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults import injection, vm_faults
 from orchestrator.operate.requests import ELECTION_S, OutgoingRequest
+from runs.chaos.lab import Application
 
 from .requests import StepRequests, reply_to
 from .undo_log import UndoLog
@@ -64,17 +65,6 @@ class Orchestrator(Protocol):
 
     async def kill(self) -> None:
         """Send SIGKILL. May be called only once."""
-        ...
-
-
-class Application(Protocol):
-    """The cluster that guests form, as a client sees it."""
-
-    @property
-    def members(self) -> Sequence[str]: ...
-
-    async def leader(self) -> str:
-        """Return the member that leads, or "" if that is unknown."""
         ...
 
 
@@ -260,6 +250,11 @@ class LabFaultInjector:
         """Polls the reply to the latest operation."""
         task = self._last_request
         return lambda: task.result() if task is not None and task.done() else None
+
+    async def until_answered(self) -> None:
+        """Wait for the reply to the latest operation."""
+        if self._last_request is not None:
+            await self._last_request
 
     async def _reply(self, operation: op.Operation, request: Awaitable[RequestReply]) -> RequestReply:
         reply = await request

@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias
 
-from model.scenario.actions import Action
-from model.scenario.replies import PollReply
-from model.scenario.scenario import Expectation, Observation
+from model.scenario.actions import Action, Submit
+from model.scenario.replies import NO_REPLY, PollReply, RequestReply
+from model.scenario.scenario import OK, Expectation, Observation
 from model.status.health import LabState
 from runs.clock import Clock, ShownWait
 
@@ -28,6 +28,13 @@ class Injection:
     changed: bool
     reply: PollReply
     other_side: tuple[str, ...]
+
+    def why_no_effect(self, action: Action) -> str:
+        """Return why a fault, or an operation that has its reply, did nothing. Return "" if it took effect."""
+        if not isinstance(action, Submit):
+            return "" if self.changed else "it changed nothing"
+        reply = self.reply() or RequestReply(NO_REPLY)
+        return "" if reply.code == OK else f"the request {reply}"
 
 
 class ScenarioLab(Protocol):

@@ -53,17 +53,24 @@ class VirtualClock:
 class SimulatedRecorder(Recorder):
     """Records a lab from `begin` until `finish`. `worlds` has the host cluster first.
 
-    Create it before the lab starts, because it needs the array's whole journal.
+    Create it before the lab starts, because it needs the array's whole journal. Without `watch_faults`, the run must
+    record its own faults.
     """
 
     clusters: list[RecordedWorld]
 
     def __init__(
-        self, worlds: Sequence[CheckedWorld], options: RecorderOptions, progress: Callable[[str], None] | None = None
+        self,
+        worlds: Sequence[CheckedWorld],
+        options: RecorderOptions,
+        progress: Callable[[str], None] | None = None,
+        *,
+        watch_faults: bool = True,
     ) -> None:
         super().__init__(VirtualClock(worlds), options, progress)
         self.history = RunHistory()
         self.clusters = []
+        self._watches_faults = watch_faults
         self._in_force: dict[str, int] = {}  # the number of each visible fault, by its text
         guest_nodes = guest_node_names([world.definition for world in worlds])
         for number, world in enumerate(worlds):
@@ -97,7 +104,7 @@ class SimulatedRecorder(Recorder):
             cluster.clients.end_overdue()
             cluster.clients.record_states(cluster.state.cluster)
         self._catch_up()
-        if not self._in_force:
+        if self._watches_faults and not self._in_force:
             self.notice_recovery(lambda: not any(health.problems(cluster.state) for cluster in self.clusters))
 
     async def poll(self) -> None:
@@ -116,7 +123,7 @@ class SimulatedRecorder(Recorder):
         if isinstance(action, Submit) and isinstance(action.operation, op.RemoveVm | op.RemoveGroup | op.Offline):
             run_in_virtual_time(self.read_back_before_stop(action.operation.name))
         yield
-        if not is_watched(action):
+        if self._watches_faults and not is_watched(action):
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
             target = next((cluster for cluster in nested if targets_nested(action, cluster)), hosts)
             self.end_fault(self.begin_fault(action.category, describe_action(action), action.takes_away(target).impact))
@@ -124,7 +131,7 @@ class SimulatedRecorder(Recorder):
 
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}
-        for cluster in self.clusters:
+        for cluster in self.clusters if self._watches_faults else ():
             visible |= {fault.text: fault for fault in visible_faults(cluster)}
         for text in [text for text in self._in_force if text not in visible]:
             self.end_fault(self._in_force.pop(text))

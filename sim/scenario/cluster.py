@@ -129,7 +129,7 @@ class OneCluster:
         """See `FaultInjector.fault_state`."""
         return self.hosts.injector.fault_state()
 
-    def inject(self, fault: Action) -> Action:
+    def inject(self, fault: Action, cluster: SimulatedCluster | None = None) -> Action:
         """Inject a fault and return it with its target resolved. Raises NoSuchTarget."""
         fault = self.hosts.injector.resolve(fault)
         self.hosts.injector.inject(fault)
@@ -140,8 +140,9 @@ class OneCluster:
         """The nodes on the other side of the last partition."""
         return self.hosts.injector.other_side
 
-    def last_reply(self, fault: Action) -> PollReply:
-        """Return the poll for the reply to `fault`, which must be the latest request."""
+    @property
+    def last_reply(self) -> PollReply:
+        """Polls the reply to the latest request."""
         return self.hosts.injector.last_reply
 
     def observe(self, expect: Expectation | None = None) -> Observation:
@@ -163,6 +164,7 @@ class TwoClusters:
         self.guests = SimulatedCluster(self._nested.guests, self._nested.run_until)
         self.clusters = [self.hosts, self.guests]
         self._partitioned = self.hosts
+        self._asked = self.hosts
 
     def start(self) -> None:
         self._nested.start()
@@ -190,12 +192,12 @@ class TwoClusters:
         """See `FaultInjector.fault_state`."""
         return self.hosts.injector.fault_state(), self.guests.injector.fault_state()
 
-    def inject(self, fault: Action) -> Action:
-        """Inject a fault and return it unchanged. Raises NoSuchTarget."""
+    def inject(self, fault: Action, cluster: SimulatedCluster | None = None) -> Action:
+        """Inject a fault and return it unchanged. An operation goes to `cluster`, if given. Raises NoSuchTarget."""
         if isinstance(fault, Submit):
-            level = self.guests if targets_nested(fault, self._definition) else self.hosts
-            level.injector.inject(fault)
-            if level is self.hosts:
+            self._asked = cluster or (self.guests if targets_nested(fault, self._definition) else self.hosts)
+            self._asked.injector.inject(fault)
+            if self._asked is self.hosts:
                 self._nested.guests.disturbances.disturbed()
             return fault
         try:
@@ -230,9 +232,10 @@ class TwoClusters:
         """The nodes on the other side of the last partition."""
         return self._partitioned.injector.other_side
 
-    def last_reply(self, fault: Action) -> PollReply:
-        """Return the poll for the reply to `fault`, which must be the latest request."""
-        return (self.guests if targets_nested(fault, self._definition) else self.hosts).injector.last_reply
+    @property
+    def last_reply(self) -> PollReply:
+        """Polls the reply to the latest request."""
+        return self._asked.injector.last_reply
 
     def observe(self, expect: Expectation | None = None) -> Observation:
         return merge_observations(self.hosts.observe(expect), self.guests.observe(expect))

@@ -21,7 +21,7 @@ from sim.faults.injector import NoSuchTarget, NotElected
 from sim.faults.schedule import ScheduledAction
 from sim.history.recorder import SimulatedRecorder
 
-from .cluster import simulated_lab, start_delay_s
+from .cluster import SimulatedCluster, simulated_lab, start_delay_s
 
 POLL_US: Final = US_PER_S // 4
 OPERATION_TIMEOUT_S: Final = 600
@@ -79,8 +79,11 @@ class SimulatedScenarioLab:
             return ""
         return next(iter(self.recorder.timeline.unserved_since(0.0)), "")
 
-    async def inject(self, action: Action) -> Injection:
-        """Inject an action. Before and after it, wait for what the injector of running labs waits for."""
+    async def inject(self, action: Action, cluster: SimulatedCluster | None = None) -> Injection:
+        """Inject an action. Before and after it, wait for what the injector of running labs waits for.
+
+        An operation goes to `cluster` if that is given, because one such as `set_cluster` names no cluster.
+        """
         world = self.world
         self._wait_for_operations(action)
         end_us = self._deadline(0 if self._scenario.timed else ROLE_TIMEOUT_S)
@@ -88,7 +91,7 @@ class SimulatedScenarioLab:
             before = world.fault_state()
             try:
                 with nullcontext() if self.recorder is None else self.recorder.injecting(action):
-                    self.performed.append(ScheduledAction(world.now, world.inject(action)))
+                    self.performed.append(ScheduledAction(world.now, world.inject(action, cluster)))
                 break
             except NoSuchTarget as error:
                 if not isinstance(error, NotElected) or world.now >= end_us:
@@ -96,7 +99,7 @@ class SimulatedScenarioLab:
             world.run_until(world.now + POLL_US)
         changed = world.fault_state() != before
         self._wait_for_operations(None)
-        return Injection(changed, world.last_reply(action), world.other_side)
+        return Injection(changed, world.last_reply, world.other_side)
 
     def _wait_for_operations(self, action: Action | None) -> None:
         if self._scenario.timed:  # it must replay its history exactly

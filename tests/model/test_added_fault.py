@@ -38,6 +38,18 @@ def test_added_fault_is_a_step(command: tuple[str, ...], tmp_path: Path, monkeyp
     assert (result["ok"], result["no_effect"]) == (True, [])
 
 
+def test_chaos_run_draws_and_repairs_an_added_fault() -> None:
+    code = f"""
+from model.lab.scenario_file import parse
+from model.scenario.criteria import Criteria
+from runs.chaos.plan import ChaosPlan
+from sim.scenario.chaos import run_chaos
+verdict = run_chaos(parse("lab", {SCENARIO!r}).lab, ChaosPlan(1, 1, Criteria(), kinds=("unplug",)))
+print(verdict.outcome.value, *(fault.began.kind for fault in verdict.timeline.faults.values()))
+"""
+    assert with_added_fault(code).split() == ["passed", "unplug"]
+
+
 def test_campaign_draws_repairs_and_counts_an_added_fault() -> None:
     code = """
 from sim.explore.coverage import DRAWN

@@ -164,7 +164,7 @@ def chaos(
     default_s = MAX_SECONDS if criteria.watch and criteria.workload else None
     seconds = default_s if minutes is None else 60 * minutes
     interval_s = None if interval_ms is None else interval_ms / 1000
-    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, interval_s, history, hold_s=hold_s)
+    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, hold_s, interval_s, history)
     return _run_and_report(selector, options, schedule, junit=junit, html=html, as_json=as_json)
 
 
@@ -243,9 +243,9 @@ async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
 
 
 async def _list_attacks(driver: Driver, *, as_json: bool) -> None:
-    from orchestrator.chaos.attacks import KINDS
     from orchestrator.chaos.run import all_attacks
     from orchestrator.scenario.run import attached, until_healthy
+    from runs.chaos.attacks import KINDS
 
     async with attached(driver) as clusters:
         attacks = await all_attacks(clusters, await until_healthy(clusters))

@@ -16,8 +16,8 @@ from model.scenario.old_spellings import OLD_KINDS
 from model.scenario.scenario import ScenarioStep
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from orchestrator.chaos.attacks import KINDS, aimed_at_vms, draw_rounds, possible_attacks, select
-from orchestrator.chaos.guest_attacks import guest_attacks
+from runs.chaos.attacks import KINDS, aimed_at_vms, draw_rounds, possible_attacks, select
+from runs.chaos.guest_attacks import guest_attacks
 from sim.checkers.lab_state import cluster_view
 from sim.scenario.cluster import simulated_lab
 

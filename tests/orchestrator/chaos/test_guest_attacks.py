@@ -6,7 +6,7 @@ import pytest
 
 from model.errors import Failure
 from model.scenario.guest_aims import aimed_vms
-from orchestrator.chaos.guest_attacks import GUEST_KINDS, covering_rounds, guest_attacks
+from runs.chaos.guest_attacks import GUEST_KINDS, covering_rounds, guest_attacks
 from sim.faults.labs import Plan
 
 CLUSTER = Plan(3, 5).definition()

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import time
+from collections.abc import Sequence
 
+from model.cluster.definition import ClusterDefinition
 from model.scenario.actions import Action
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
-from orchestrator.driver.driver import Driver
-from orchestrator.operate.nested.drivers import nested_drivers
+from runs.clock import Clock
+
+from .groups import guest_node_names
 
 
 class FaultSchedule:
@@ -17,14 +19,13 @@ class FaultSchedule:
     `omitted` describes what has happened but has no step.
     """
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, clusters: Sequence[ClusterDefinition], clock: Clock) -> None:
         self.steps: list[ScenarioStep] = []
         self.omitted: list[str] = []
-        self._time_scale = driver.definition.properties.time_scale
-        self._guest_nodes: set[str] = set()
-        for guests in nested_drivers(driver):
-            self._guest_nodes.update(node.name for node in guests.initial_definition.nodes)
-        self._caught_up_s = time.monotonic()
+        self._clock = clock
+        self._time_scale = clusters[0].properties.time_scale
+        self._guest_nodes = guest_node_names(clusters)
+        self._caught_up_s = clock.now_s()
 
     def action(self, action: Action) -> None:
         self.steps.append(accepting_any_reply(ScenarioStep(action)))
@@ -37,7 +38,7 @@ class FaultSchedule:
 
     def catch_up(self) -> None:
         """Add a wait for the time since the last call."""
-        now_s = time.monotonic()
+        now_s = self._clock.now_s()
         self.wait(now_s - self._caught_up_s)
         self._caught_up_s = now_s
 

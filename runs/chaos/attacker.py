@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import math
-import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -16,23 +14,17 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.wording import format_seconds
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import DegradeLinks, GuestFault, PauseGuests, ResumeGuests
+from model.scenario.faults import GuestFault, PauseGuests, ResumeGuests
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
-from model.scenario.scenario import OK
 from model.status import health
-from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.faults.links import bypass_warnings
-from orchestrator.operate.requests import OutgoingRequest
-from orchestrator.recording.application import ApplicationClient
-from orchestrator.recording.recorder import RunRecorder
-from orchestrator.recording.schedule import FaultSchedule
-from orchestrator.scenario.cluster import ClusterUnderTest
-from orchestrator.scenario.requests import reply_to
+from runs.recording.recorder import Recorder, StopRequest
+from runs.recording.schedule import FaultSchedule
 from runs.verdict.failovers import FailoverEnding
 from runs.verdict.records import ClientKind, RecoveryEnded
 
 from .attacks import Attack, AttackRound, aimed_at_vms
 from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S
+from .lab import Application, ChaosCluster
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
@@ -58,15 +50,15 @@ class Attacker:
 
     def __init__(
         self,
-        clusters: Sequence[ClusterUnderTest],
+        clusters: Sequence[ChaosCluster],
         attacks: Sequence[Attack],
-        recorder: RunRecorder,
+        recorder: Recorder,
         schedule: FaultSchedule,
-        stop: asyncio.Event,
+        stop: StopRequest,
         *,
         recovery_s: float,
         hold_s: float | None = None,
-        application: ApplicationClient | None = None,
+        application: Application | None = None,
     ) -> None:
         self._hold_s = hold_s
         self._application = application
@@ -75,6 +67,7 @@ class Attacker:
         self._clusters = clusters
         self._attacks = attacks
         self._recorder = recorder
+        self._clock = recorder.clock
         self._timeline = recorder.timeline
         self._schedule = schedule
         self._stop = stop
@@ -83,13 +76,12 @@ class Attacker:
 
     @property
     def _detection_s(self) -> float:
-        return max(cluster.driver.definition.timing().detection for cluster in self._clusters) / US_PER_S
+        return max(cluster.definition.timing().detection for cluster in self._clusters) / US_PER_S
 
     async def run(self, rounds: Iterable[AttackRound], until_s: float) -> None:
-        """Play rounds until a monotonic time, or until one goes wrong."""
-        self._clusters[0].injector.stale_clients.vms = self._recorder.vms_with_room
+        """Play rounds until a time on the run's clock, or until one goes wrong."""
         for attack_round in rounds:
-            is_late = bool(self._timeline.faults) and time.monotonic() >= until_s
+            is_late = bool(self._timeline.faults) and self._clock.now_s() >= until_s
             if not is_late:
                 await self._lead_in()
             if is_late or self._stop.is_set() or self._has_harmed_application:
@@ -122,8 +114,8 @@ class Attacker:
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
         if attack_round.aim is not None:
-            snapshot = await self._clusters[attacks[0].cluster].observer.poll()
-            attacks = (aimed_at_vms(attacks[0], self._attacks, snapshot, attack_round.aim),)
+            state = await self._clusters[attacks[0].cluster].state()
+            attacks = (aimed_at_vms(attacks[0], self._attacks, state.cluster, attack_round.aim),)
         survivable = len(attacks) == 1 and not attacks[0].risk
         active: list[_ActiveAttack] = []
         try:
@@ -144,9 +136,9 @@ class Attacker:
             for injected in reversed(active):
                 await self._repair(injected)
         if self._application is not None:
-            began_s = time.monotonic()
+            began_s = self._clock.now_s()
             self._has_harmed_application = not await self._application.check()
-            self._schedule.wait(time.monotonic() - began_s)
+            self._schedule.wait(self._clock.now_s() - began_s)
             if self._has_harmed_application:
                 self._recorder.say("  the application has a problem, so no further fault follows")
                 return
@@ -161,7 +153,7 @@ class Attacker:
         text = str(attack)
         absent: tuple[str, ...] = ()
         if isinstance(action, GuestFault):
-            action = await self._clusters[0].injector.with_vm_names(action)
+            action = await self._clusters[0].with_vm_names(action)
             if attack.repair is not None:
                 absent = await self._absent_members(action.vms)
             if attack.target in (LEADER, MINORITY):
@@ -185,21 +177,14 @@ class Attacker:
 
     async def _perform(self, cluster: int, action: Action, step: Action) -> str:
         """Perform an action, and record it as `step`. Return why it did not take effect, or "". Raises Failure."""
-        injector = self._clusters[cluster].injector
-        before = injector.fault_state()
         self._schedule.action(step)
-        await injector.inject(action)
-        if isinstance(action, Submit):
-            reply = injector.last_reply()
-            return "" if reply is not None and reply.code == OK else f"the request {reply}"
-        return "it changed nothing" if injector.fault_state() == before else ""
+        return await self._clusters[cluster].perform(action)
 
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
         active.no_effect = await self._perform(attack.cluster, active.action, attack.action)
-        if isinstance(attack.action, DegradeLinks):
-            for warning in bypass_warnings(self._clusters[attack.cluster].driver, attack.action):
-                self._recorder.note(warning)
+        for warning in self._clusters[attack.cluster].not_emulated(attack.action):
+            self._recorder.note(warning)
         if active.no_effect:
             self._recorder.say(f"  {active.no_effect}")
             self._recorder.note(f"{attack} had no effect: {active.no_effect}")
@@ -225,10 +210,12 @@ class Attacker:
         self._recorder.end_fault(active.fault, active.no_effect)
 
     async def _pause(self, seconds: float) -> None:
-        began_s = time.monotonic()
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._stop.wait(), seconds)
-        self._schedule.wait(time.monotonic() - began_s)
+        began_s = self._clock.now_s()
+        ticks = math.ceil(seconds / POLL_S)
+        for _ in range(ticks):
+            if not self._stop.is_set():
+                await self._clock.sleep(seconds / ticks)
+        self._schedule.wait(self._clock.now_s() - began_s)
 
     def _schedule_failovers(self) -> None:
         """Make a replay wait for the failovers of this round, however long they take then."""
@@ -241,47 +228,52 @@ class Attacker:
     async def _recover(self) -> None:
         """Wait until the lab is healthy and every client is served, and record the result."""
         self._schedule_recovery()
-        began_s = time.monotonic()
+        began_s = self._clock.now_s()
         report_at_s = began_s + REPORT_EVERY_S
         while True:
             problems = []
             for cluster in self._clusters:
-                snapshot = await cluster.observer.snapshot()
-                problems += snapshot.unhealthy()
-                await self._retry_witness(cluster, snapshot)
-                problems += await self._start_manual_groups(cluster, snapshot)
+                state = await cluster.state(clients=True)
+                problems += [problem.text for problem in health.problems(state)]
+                await self._retry_witness(cluster, state)
+                problems += await self._start_manual_groups(cluster, state)
             if not problems:
-                left_s = began_s + self._recovery_s - time.monotonic()
+                left_s = began_s + self._recovery_s - self._clock.now_s()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
-            if not problems or time.monotonic() - began_s >= self._recovery_s:
-                self._recorder.history.add(RecoveryEnded(began_s, tuple(problems)))
+            if not problems or self._clock.now_s() - began_s >= self._recovery_s:
+                self._recorder.history.add(RecoveryEnded(began_s, tuple(problems), at_s=self._clock.now_s()))
                 self.is_unrecovered = bool(problems)
                 return
-            if time.monotonic() >= report_at_s:
+            if self._clock.now_s() >= report_at_s:
                 self._recorder.say(f"  waiting for a healthy lab ({health.summarize(problems, limit=3)})")
                 report_at_s += REPORT_EVERY_S
-            await asyncio.sleep(POLL_S)
+            await self._clock.sleep(POLL_S)
 
-    async def _start_manual_groups(self, cluster: ClusterUnderTest, snapshot: Snapshot) -> list[str]:
+    async def _start_manual_groups(self, cluster: ChaosCluster, state: health.LabState) -> list[str]:
         """Start the groups that a fault has left offline because of their priority, and describe them."""
         problems = []
-        for group in snapshot.groups:
+        for group in state.cluster.groups:
             was_running = self._recorder.group(group.name) is not None
             if was_running and group.policy.priority is Priority.NO_AUTO_START and not group.desired_online:
-                await reply_to(OutgoingRequest(cluster.observer, op.Online(group.name, "group")).once())
+                await _bring_online(cluster, op.Online(group.name, "group"))
                 problems.append(f"{group.name} is offline")
         return problems
 
-    async def _retry_witness(self, cluster: ClusterUnderTest, snapshot: Snapshot) -> None:
+    async def _retry_witness(self, cluster: ChaosCluster, state: health.LabState) -> None:
         """Bring a failed file witness online, as an operator would. The cluster itself waits for 15 minutes."""
-        witness = snapshot.definition.file_witness
-        if witness is not None and health.NO_WITNESS_VOTE in health.problems(snapshot.lab_state()):
-            await reply_to(OutgoingRequest(cluster.observer, op.Online(witness.resource_name)).once())
+        witness = state.cluster.definition.file_witness
+        if witness is not None and health.NO_WITNESS_VOTE in health.problems(state):
+            await _bring_online(cluster, op.Online(witness.resource_name))
             self._recorder.note("this run brought the witness online without waiting for WitnessRestartInterval")
 
     def _schedule_recovery(self) -> None:
         """Record the retry of the witness whether or not it is needed now, because a replay may need it."""
-        if (witness := self._clusters[0].driver.definition.file_witness) is not None:
+        if (witness := self._clusters[0].definition.file_witness) is not None:
             self._schedule.wait(self._detection_s)
             self._schedule.action(Submit(op.Online(witness.resource_name), retry=True))
         self._schedule.expect(self._recovery_s, healthy=True)
+
+
+async def _bring_online(cluster: ChaosCluster, operation: op.Online) -> None:
+    with contextlib.suppress(Failure):  # no node leads yet, and the next poll tries again
+        await cluster.perform(Submit(operation))

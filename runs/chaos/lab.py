@@ -1,0 +1,57 @@
+"""What a chaos run needs of a lab. The simulator and a running lab both provide it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from model.cluster.definition import ClusterDefinition
+from model.scenario.actions import Action
+from model.scenario.faults import GuestFault
+from model.status.health import LabState
+
+
+class ChaosCluster(Protocol):
+    """One cluster of a lab. Its methods raise Failure."""
+
+    @property
+    def definition(self) -> ClusterDefinition: ...
+
+    async def state(self, *, clients: bool = False) -> LabState:
+        """Return its present state. With `clients`, also check that its groups serve."""
+        ...
+
+    async def perform(self, action: Action) -> str:
+        """Inject a fault, or send an operation and wait for its reply. Return why it had no effect, or ""."""
+        ...
+
+    async def with_vm_names(self, fault: GuestFault) -> GuestFault:
+        """Return a fault with the names of its VMs in place of words such as "leader"."""
+        ...
+
+    def not_emulated(self, action: Action) -> Sequence[str]:
+        """Describe the effects of a fault that this lab lacks."""
+        ...
+
+
+class Application(Protocol):
+    """The cluster that guests form, as the user's client sees it."""
+
+    @property
+    def members(self) -> Sequence[str]: ...
+
+    async def leader(self) -> str:
+        """Return the member that leads, or "" if that is unknown."""
+        ...
+
+    def resume(self) -> None:
+        """Let the client write again."""
+        ...
+
+    async def until_acknowledged(self) -> bool:
+        """Wait for an acknowledged write, and return False if there is none in time."""
+        ...
+
+    async def check(self) -> bool:
+        """Stop the writes, read them back, and return False if the application has a problem."""
+        ...
