@@ -128,8 +128,8 @@ def scenario_of(name: str, result: ChaosResult) -> Scenario:
 
     lab = lab_for_scenarios(result.start)
     if not result.criteria.watch:  # no step can suspend the thresholds of a guest cluster
-        guests = (replace(guest, properties=with_values(guest.properties, SUSPENDED)) for guest in lab.guests)
-        lab = replace(lab, guests=tuple(guests))
+        nested = (replace(cluster, properties=with_values(cluster.properties, SUSPENDED)) for cluster in lab.nested)
+        lab = replace(lab, nested=tuple(nested))
     why = f"Recorded by `hvc chaos`, whose verdict was: {result.verdict.headline}"
     interval_s = min((stats.interval_s for stats in result.verdict.timeline.clients.values()), default=1.0)
     every_s = max(0.01, round(interval_s / result.start[0].definition.properties.time_scale, 2))

@@ -189,10 +189,10 @@ def _of_failures(lab: Lab) -> Iterator[str]:
     if len(lab.array_sites) > 1:
         yield "The copies of the array fail over transparently, and both stay usable if the link between them fails."
         yield "The failure of the array or of a volume affects every copy. The loss of one copy is part of its site."
-    if lab.guests:
+    if lab.nested:
         yield "Guest nodes can reach each other even if their hosts cannot."
-    if len(lab.guests) > 1:
-        yield f"Only the roles of {lab.guests[0].name} are assessed. The nodes of other guest clusters are plain VMs."
+    if len(lab.nested) > 1:
+        yield f"Only the roles of {lab.nested[0].name} are assessed. The nodes of other guest clusters are plain VMs."
 
 
 def _of_times(lab: Lab) -> Iterator[str]:

@@ -89,8 +89,8 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
         yield FailureKind.NETWORK, network, (CutLinks.of(host, LinkKind.NETWORK, network) for host in hosts)
     if lab.pool is None:
         initiators = list(hosts)
-        if lab.guests:
-            initiators += [node.name for node in lab.guests[0].nodes]
+        if lab.nested:
+            initiators += [node.name for node in lab.nested[0].nodes]
         for path in cluster.paths:
             yield FailureKind.PATH, path, [CutLinks.of(name, LinkKind.ARRAY, path) for name in initiators]
     for host in hosts:

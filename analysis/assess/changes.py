@@ -182,7 +182,7 @@ def table_edits(entries: Mapping[str, Mapping[str, Any]], table: Callable[[str],
 def group_edits(lab: Lab, entries: Mapping[str, Mapping[str, Any]]) -> tuple[LabEdit, ...]:
     """Return the edits that give VMs and roles new values."""
     tables = {role.name: "[[group]]" for role in lab.roles}
-    for guests in lab.guests:
-        for node in guests.nodes:
+    for nested in lab.nested:
+        for node in nested.nodes:
             tables[node.name] = "[[guest_cluster.node]]"
     return table_edits(entries, lambda name: tables.get(name, "[[vm]]"))

@@ -63,7 +63,7 @@ class Assessor:
         self._losses: dict[FailureCase, list[tuple[HostLoss, ...]]] = {}  # of each case that `result` has computed
         self._failovers: Failovers | None = None
         with suppress(NeedsSimulation):
-            self._failovers = None if lab.guests else Failovers(lab, start)
+            self._failovers = None if lab.nested else Failovers(lab, start)
         started = self._failovers or self._simulator
         assumed = {vm.name for vm in lab.vms if vm.owner_assumed}
         self.placement = started.placement if is_running else with_known_hosts(started.placement, assumed)
@@ -71,7 +71,7 @@ class Assessor:
         if self._failovers is not None and not self.placement.agrees_with(started.placement):
             started = self._failovers = Failovers(lab, start, last=floating)
         self.own_placement, self.already_down = started.placement, started.already_down
-        self._guests_float = any(node.name in floating for guests in lab.guests[:1] for node in guests.nodes)
+        self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
 
     @cached_property
     def _simulator(self) -> Simulator:
@@ -112,9 +112,9 @@ class Assessor:
         result = result_of(case, [self._from_any_placement(run) for run in runs])
         if self.placement.floating and result.verdict is Verdict.DEPENDS:
             result = replace(result, assumptions=(*result.assumptions, ANY_HOST))
-        if self._guests_float and result.worst.quorum and any(run.losses for run in runs):
+        if self._nested_nodes_float and result.worst.quorum and any(run.losses for run in runs):
             result = replace(result, not_assessed=(NO_OWNERS,))
-        if self._lab.guests and result.survives and any(len(run.losses) > 1 for run in runs):
+        if self._lab.nested and result.survives and any(len(run.losses) > 1 for run in runs):
             result = replace(result, not_assessed=(GUESTS_MAY_MEET,))
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))

@@ -79,7 +79,7 @@ class Weights:
 
     def __init__(self, lab: Lab) -> None:
         self._weights: dict[str, int] = {}
-        for cluster in (lab, *lab.guests[:1]):
+        for cluster in (lab, *lab.nested[:1]):
             for group in cluster.definition("").groups:
                 self._weights[group.name] = WEIGHTS[group.policy.priority]
         self._total = sum(self._weights.values())

@@ -164,14 +164,14 @@ def _second_network(problem: Problem) -> Iterator[Change]:
     edits = [LabEdit("[[cluster_network]]", {"name": name, "role": "cluster"})]
     if lab.bus_ports:
         edits.append(LabEdit("[buses]", {"ports": [*lab.bus_ports, 0]}))
-    guests = tuple(replace(guest, cluster_networks=with_witness_link_only(networks)) for guest in lab.guests)
+    nested = tuple(replace(cluster, cluster_networks=with_witness_link_only(networks)) for cluster in lab.nested)
     yield Change(
         "Add a second cluster network",
         f"All heartbeats use {adapter.name}. Connect the hosts through another switch as well.",
         Effort.UPGRADE,
         (),
         tuple(edits),
-        replace(lab, cluster_networks=networks, bus_ports=lab.bus_ports and (*lab.bus_ports, 0), guests=guests),
+        replace(lab, cluster_networks=networks, bus_ports=lab.bus_ports and (*lab.bus_ports, 0), nested=nested),
     )
 
 
@@ -269,7 +269,7 @@ def _second_path(problem: Problem) -> Iterator[Change]:
             Effort.UPGRADE,
             ("Install-WindowsFeature Multipath-IO",),
             (LabEdit("[san]", {"ports": [*ports], "paths": 2} if any(ports) else {"paths": 2}),),
-            replace(lab, san_ports=ports, guests=tuple(replace(guests, san_ports=(0, 0)) for guests in lab.guests)),
+            replace(lab, san_ports=ports, nested=tuple(replace(nested, san_ports=(0, 0)) for nested in lab.nested)),
         )
 
 

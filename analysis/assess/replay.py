@@ -115,8 +115,8 @@ def _expectation(lab: Lab, outcome: CaseOutcome, cut_networks: set[str]) -> Expe
         if (vm.role.vm.network or DEFAULT_LINK) in cut_networks and down.get(vm.name) is DownReason.STORAGE:
             down[vm.name] = DownReason.NETWORK
     guest_nodes: set[str] = set()
-    for guests in lab.guests:
-        guest_nodes.update(node.name for node in guests.nodes)
+    for nested in lab.nested:
+        guest_nodes.update(node.name for node in nested.nodes)
     without_disk = []
     offline = []
     unserved = []

@@ -133,7 +133,7 @@ def assessment_of(lab: Lab, results: Iterable[CaseResult], already_down: tuple[V
         lab.name,
         lab.properties.profile,
         hosts=sum(not node.outside for node in lab.nodes),
-        vms=len(lab.vms) + len(lab.roles) + sum(len(guests.vms) for guests in lab.guests[:1]),
+        vms=len(lab.vms) + len(lab.roles) + sum(len(nested.vms) for nested in lab.nested[:1]),
         results=tuple(results),
         already_down=already_down,
         assumptions=assumptions_of(lab),

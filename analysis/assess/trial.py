@@ -51,7 +51,7 @@ class Transcript:
 def at_windows_timings(lab: Lab) -> Lab:
     """Return the lab as it is assessed: in real time, detecting failures only by heartbeats, with one guest cluster."""
     properties = replace(lab.properties, time_scale=1.0, connection_loss_detection=False)
-    return replace(lab, properties=properties, guests=tuple(at_windows_timings(guests) for guests in lab.guests[:1]))
+    return replace(lab, properties=properties, nested=tuple(at_windows_timings(nested) for nested in lab.nested[:1]))
 
 
 def drained_in(stages: Iterable[FaultStage]) -> set[str]:
@@ -74,7 +74,7 @@ class Trial:
         self.hosts = ClusterProbe(self._lab.hosts)
         self._probes = [self.hosts]
         if isinstance(self._lab, TwoClusters):
-            self._probes.append(ClusterProbe(self._lab.guests))
+            self._probes.append(ClusterProbe(self._lab.nested))
         self._plain = plain_s is not None
         self._pace = FastPace(self._lab, self._probes) if plain_s is None else Pace(self._lab, int(plain_s * US_PER_S))
         self._injected: list[ScheduledAction] = []

@@ -53,7 +53,7 @@ class Question:
         lab = replace(self.lab, witness_lun=None, file_witness=kinds.get(witness), witness_site="")
         lab = replace(lab, witness_path="", witness_server="")
         if witness == "disk":
-            luns = (lun.id for cluster_lab in (lab, *lab.guests) for lun in cluster_lab.luns)
+            luns = (lun.id for cluster_lab in (lab, *lab.nested) for lun in cluster_lab.luns)
             disk = LabLun(LunId(max(luns, default=0) + 1), LARGE_LUN_BYTES)
             lab = replace(lab, luns=(*lab.luns, disk), witness_lun=disk.id)
         new = next((part for part in catalogue_of(lab) if part.kind is FailureKind.WITNESS), None)

@@ -43,9 +43,9 @@ def keys_of(version: LabVersion) -> dict[LabKey, object]:
     """Return the value of each key that does not have its default, and a `NamedTable` for each table in an array."""
     lab = version.lab
     found = dict(_flatten((HOSTS,), _host_document(version)))
-    for guest in lab.guests:
-        found[(guest.name,)] = NamedTable(f"guest_cluster {guest.name}")
-        found.update(_flatten((guest.name,), _common_document(guest)))
+    for nested in lab.nested:
+        found[(nested.name,)] = NamedTable(f"guest_cluster {nested.name}")
+        found.update(_flatten((nested.name,), _common_document(nested)))
     return found
 
 

@@ -91,10 +91,10 @@ def keep_numbers(document: dict[str, Any], earlier: Lab, ids: Mapping[str, int],
         used_ids: Every id that a host has ever had. A new host gets another one.
     """
     _keep_ids(document["node"], ids, used_ids)
-    guests = {guest.name: guest for guest in earlier.guests}
+    nested = {cluster.name: cluster for cluster in earlier.nested}
     for table in document.get("guest_cluster", ()):
-        if (guest := guests.get(table["name"])) is not None:
-            known = {node.name.lower(): node.id for node in guest.nodes}
+        if (cluster := nested.get(table["name"])) is not None:
+            known = {node.name.lower(): node.id for node in cluster.nodes}
             _keep_ids(table.get("node", []), known, known.values())
     _keep_letters(document, earlier)
 
@@ -147,10 +147,10 @@ def read_after(
     before = {vm.name: vm for vm in earlier.vms}
     vms = tuple(_keep_files(vm, before[vm.name], named_files) if vm.name in before else vm for vm in lab.vms)
     secure = version.lab.secure  # it may come from an option
-    guests = tuple(replace(guest, secure=secure) for guest in lab.guests)
+    nested = tuple(replace(cluster, secure=secure) for cluster in lab.nested)
     # Otherwise the first VM with an image would change the transport of every host, and restart them.
     transport = earlier.kept_transport or earlier.default_transport
-    lab = replace(lab, vms=vms, secure=secure, guests=guests, kept_transport=transport, source="")
+    lab = replace(lab, vms=vms, secure=secure, nested=nested, kept_transport=transport, source="")
     return replace(version, lab=_keep_carried_links(lab, earlier, names_witness_link=LinkKind.WITNESS.value in carried))
 
 
@@ -174,8 +174,8 @@ def _keep_carried_links(lab: Lab, earlier: Lab, *, names_witness_link: bool) -> 
 
 def _named_files(document: dict[str, Any]) -> Iterator[str]:
     vms = list(document.get("vm", ()))
-    for guest in document.get("guest_cluster", ()):
-        vms += guest.get("node", ())
+    for nested in document.get("guest_cluster", ()):
+        vms += nested.get("node", ())
     for vm in vms:
         yield from (f"{vm['name']}\\{disk['name']}" for disk in vm.get("disk", ()) if "name" in disk)
 

@@ -30,15 +30,15 @@ KEPT_ITEMS: Final = 200
 class SettledEvents:
     """Builds `listed` from facts and client checks that arrive out of order.
 
-    A `guest` cluster's list omits the processes that its hosts report too, such as the array. Facts from before
+    A guest cluster's list omits the processes that its hosts report too, such as the array. Facts from before
     `incomplete_until_us` say nothing about service, because a group may have run on a node whose log is missing.
     """
 
-    def __init__(self, definition: ClusterDefinition, *, guest: bool = False) -> None:
+    def __init__(self, definition: ClusterDefinition, *, is_nested: bool = False) -> None:
         self.listed = EventList(definition)
         self.incomplete_until_us = 0
         self._outages = Outages(definition)
-        self._is_guest = guest
+        self._is_nested = is_nested
         self._pending: list[RecordedFact | CheckResults] = []
         self._last_read: deque[RecordedFact | CheckResults] = deque(maxlen=KEPT_ITEMS)
 
@@ -63,7 +63,7 @@ class SettledEvents:
         is_inferred = "inferred" in fact.about  # the process may be only slow or cut off, and still serve
         changes = () if is_inferred or fact.wall_us < self.incomplete_until_us else self._outages.apply(fact)
         is_logged_by_hosts = fact.kind in (PROCESS, CONNECTION) and (is_inferred or not fact.number("node"))
-        return self.listed.add(fact, changes, listed=not (self._is_guest and is_logged_by_hosts))
+        return self.listed.add(fact, changes, listed=not (self._is_nested and is_logged_by_hosts))
 
     def _dated(self, item: RecordedFact | CheckResults) -> RecordedFact | CheckResults:
         """Give a fault the time of its first symptom if that is earlier, so that the cause precedes its effects."""

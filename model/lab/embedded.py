@@ -48,8 +48,8 @@ def _read_file(parent: Table, path: Path) -> Lab | None:
 
 def at_time_scale(lab: Lab, scale: float) -> Lab:
     """Return the lab with this `time_scale` in all of its clusters."""
-    hosts, *guests = (
+    hosts, *nested = (
         replace(cluster_lab, properties=replace(cluster_lab.properties, time_scale=scale))
-        for cluster_lab in (lab, *lab.guests)
+        for cluster_lab in (lab, *lab.nested)
     )
-    return guest_clusters.combine_labs(hosts, guests)
+    return guest_clusters.combine_labs(hosts, nested)

@@ -89,33 +89,33 @@ def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
     """Read the host cluster and each guest cluster with `read`, check them against each other, and combine them."""
     hosts = with_address_networks(top, read(top))
     tables = [NestedTable(table, hosts) for table in top.tables("guest_cluster")]
-    guests = [with_address_networks(table, on_networks_of(hosts, read(table))) for table in tables]
+    nested = [with_address_networks(table, on_networks_of(hosts, read(table))) for table in tables]
     ports: dict[int, str] = {}
-    for table, level in ((top, hosts), *zip(tables, guests, strict=True)):
+    for table, level in ((top, hosts), *zip(tables, nested, strict=True)):
         _check_ports(table, level, ports)
-    _check_names(tables, hosts, guests)
-    _check_disks(tables, hosts, guests)
-    for table, guest in zip(tables, guests, strict=True):
-        _check_paths(table, guest)
-    return combine_labs(hosts, guests)
+    _check_names(tables, hosts, nested)
+    _check_disks(tables, hosts, nested)
+    for table, cluster in zip(tables, nested, strict=True):
+        _check_paths(table, cluster)
+    return combine_labs(hosts, nested)
 
 
-def on_networks_of(hosts: Lab, guests: Lab) -> Lab:
+def on_networks_of(hosts: Lab, nested: Lab) -> Lab:
     """Return a guest cluster on the hosts' networks, because its heartbeats go through their brokers."""
-    return replace(guests, cluster_networks=with_witness_link_only(hosts.cluster_networks))
+    return replace(nested, cluster_networks=with_witness_link_only(hosts.cluster_networks))
 
 
-def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
+def combine_labs(hosts: Lab, nested: Sequence[Lab]) -> Lab:
     """Add the guest clusters to the host lab. The nodes of each guest cluster share an anti-affinity class."""
-    cluster_of = {node.name: guest.name for guest in guests for node in guest.nodes}
+    cluster_of = {node.name: cluster.name for cluster in nested for node in cluster.nodes}
     properties = hosts.properties
-    if guests and properties.pending_timeout_ms == Properties().pending_timeout_ms:
+    if nested and properties.pending_timeout_ms == Properties().pending_timeout_ms:
         # Guest nodes are real processes, so their start-up time does not shrink with the time scale.
         unscaled = min(LIMITS["pending_timeout_ms"][1], properties.pending_timeout_ms / properties.time_scale)
         properties = replace(properties, pending_timeout_ms=round(unscaled))
     vms = tuple(_with_class(vm, cluster_of[vm.name]) if vm.name in cluster_of else vm for vm in hosts.vms)
-    beside = (replace(on_networks_of(hosts, guest), bind=hosts.bind, secure=hosts.secure) for guest in guests)
-    return replace(hosts, properties=properties, vms=vms, guests=tuple(beside))
+    beside = (replace(on_networks_of(hosts, cluster), bind=hosts.bind, secure=hosts.secure) for cluster in nested)
+    return replace(hosts, properties=properties, vms=vms, nested=tuple(beside))
 
 
 def _with_class(vm: LabVm, name: str) -> LabVm:
@@ -148,37 +148,37 @@ def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
         users.setdefault(port, user)
 
 
-def _check_names(tables: Sequence[NestedTable], hosts: Lab, guests: Sequence[Lab]) -> None:
+def _check_names(tables: Sequence[NestedTable], hosts: Lab, nested: Sequence[Lab]) -> None:
     """Check that names are unique across all clusters, because clusters and initiators are looked up by name."""
     clusters = {hosts.name.lower(): "the host cluster"}
     host_names = {node.name.lower() for node in hosts.nodes if node.name}
-    for table, guest in zip(tables, guests, strict=True):
-        name = guest.name.lower()
+    for table, cluster in zip(tables, nested, strict=True):
+        name = cluster.name.lower()
         if name and name in clusters:
             remedy = "choose a unique name, because `hvc --lab` selects clusters by name"
-            table.error("name", f"{clusters[name]} is already named {guest.name!r}", remedy)
+            table.error("name", f"{clusters[name]} is already named {cluster.name!r}", remedy)
         clusters.setdefault(name, "another guest cluster")
         if f"switch-{name}" in host_names:
-            text = f"a host is named switch-{guest.name}, which is the name of this cluster's virtual switch"
+            text = f"a host is named switch-{cluster.name}, which is the name of this cluster's virtual switch"
             table.error("name", text, "rename the host or the guest cluster")
-        for node in guest.nodes:
+        for node in cluster.nodes:
             if node.name.lower() in host_names:
                 remedy = "choose a unique name, because the array identifies initiators by name"
                 table.find("node", "name", node.name).error("name", f"a host is already named {node.name!r}", remedy)
 
 
-def _check_disks(tables: Sequence[NestedTable], hosts: Lab, guests: Sequence[Lab]) -> None:
+def _check_disks(tables: Sequence[NestedTable], hosts: Lab, nested: Sequence[Lab]) -> None:
     """Check that each LUN belongs to only one cluster. Two clusters that shared a LUN would fence each other."""
     owners = {lun.id: "the hosts" for lun in hosts.luns}
     sizes = {lun.id: lun.size_bytes for lun in hosts.luns}
     vms = {vm.name: vm for vm in hosts.vms if vm.name}
-    for table, guest in zip(tables, guests, strict=True):
-        for lun in guest.luns:
+    for table, cluster in zip(tables, nested, strict=True):
+        for lun in cluster.luns:
             if lun.id in owners:
                 remedy = "choose another id, because clusters cannot share a LUN"
                 table.find("lun", "id", lun.id).error("id", f"LUN {lun.id} belongs to {owners[lun.id]}", remedy)
-        owners.update({lun.id: f"guest cluster {guest.name!r}" for lun in guest.luns if lun.id not in owners})
-        for vm in (vms[node.name] for node in guest.nodes if node.name in vms):
+        owners.update({lun.id: f"guest cluster {cluster.name!r}" for lun in cluster.luns if lun.id not in owners})
+        for vm in (vms[node.name] for node in cluster.nodes if node.name in vms):
             size = (
                 sizes.get(vm.role.disk.lun, MIN_DISK_BYTES)
                 if vm.role.disk.extent is None
@@ -192,7 +192,7 @@ def _check_disks(tables: Sequence[NestedTable], hosts: Lab, guests: Sequence[Lab
                 table.find("node", "name", vm.name).error(key, text, "use at least 16 MiB for the node's stored state")
 
 
-def _check_paths(table: NestedTable, guest: Lab) -> None:
+def _check_paths(table: NestedTable, nested: Lab) -> None:
     """Check that the guest cluster uses only storage that VMs can reach in its version of Windows Server."""
     for node in table.source.tables("node"):
         name, value = node.values.get("name"), node.values.get("transport")
@@ -201,20 +201,20 @@ def _check_paths(table: NestedTable, guest: Lab) -> None:
             node.error("transport", f"guest node {name!r} has no path to the shared disks", 'use "iscsi"')
         if Transport.SAS.value in transports:
             node.error("transport", f"guest node {name!r} is a VM and cannot use SAS", 'use "iscsi"')
-        if Transport.FC.value in transports and guest.properties.profile == _ISCSI_ONLY:
+        if Transport.FC.value in transports and nested.properties.profile == _ISCSI_ONLY:
             text = f"guest node {name!r} cannot use Fibre Channel in {_ISCSI_ONLY}"
             node.error("transport", text, 'use "iscsi", or profile ws2012 or later')
-    if guest.file_witness is not None:
-        text = f"guest cluster {guest.name!r} cannot have a {guest.file_witness.value} witness"
+    if nested.file_witness is not None:
+        text = f"guest cluster {nested.name!r} cannot have a {nested.file_witness.value} witness"
         table.table("witness").error("kind", text, "use a disk witness, or none")
 
 
 def warnings(lab: Lab) -> Iterator[str]:
     """Yield a warning for each guest cluster that is confined to a single host."""
     names = {node.id: node.name for node in lab.nodes if not node.outside}
-    for guest in lab.guests:
-        members = {node.name for node in guest.nodes}
+    for nested in lab.nested:
+        members = {node.name for node in nested.nodes}
         hosts = {host for vm in lab.vms if vm.name in members for host in vm.role.possible or names if host in names}
         if len(hosts) == 1:
             host = names[hosts.pop()]
-            yield f"all nodes of {guest.name} run on {host}: the cluster survives a VM failure, but not a host failure"
+            yield f"all nodes of {nested.name} run on {host}: the cluster survives a VM failure, but not a host failure"

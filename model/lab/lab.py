@@ -227,7 +227,7 @@ class Lab:
     volumes: tuple[VolumeDefinition, ...] = ()
     portal: LabPortal | None = None
     floating_addresses: tuple[FloatingAddress, ...] = ()
-    guests: tuple[Lab, ...] = ()
+    nested: tuple[Lab, ...] = ()
     """Clusters whose nodes are VMs of this lab. Their LUNs are on this lab's array."""
     witness_site: str = ""
     """The site of a file share or cloud witness. If "", the witness is outside every site that has nodes."""
@@ -280,7 +280,7 @@ class Lab:
     def resources(self) -> tuple[ResourceDefinition, ...]:
         """The resources of all roles, including those of the guest clusters."""
         own = chain.from_iterable(role.resources for role in self.roles)
-        return (*own, *chain.from_iterable(guest.resources for guest in self.guests))
+        return (*own, *chain.from_iterable(nested.resources for nested in self.nested))
 
     def transport(self, node: LabNode, path: int) -> Transport:
         """Return the transport of one of a node's paths, counted from 0."""
@@ -305,7 +305,7 @@ class Lab:
         """True if any host or guest node has an iSCSI path."""
         if self.default_transport is Transport.ISCSI:
             return True
-        return any(Transport.ISCSI in node.transports for lab in (self, *self.guests) for node in lab.nodes)
+        return any(Transport.ISCSI in node.transports for lab in (self, *self.nested) for node in lab.nodes)
 
     @property
     def groups(self) -> tuple[Role, ...]:

@@ -112,8 +112,8 @@ def document_of(lab: Lab) -> Document:
     document["volume"] = volume_tables(lab)
     vms = {vm["name"]: vm for vm in document["vm"]}
     document["guest_cluster"] = []
-    for guests in lab.guests:
-        table = cluster_document(guests)
+    for nested in lab.nested:
+        table = cluster_document(nested)
         table["role"] = table.pop("vm")
         table["node"] = [node | vms.pop(node["name"]) for node in table["node"]]
         document["guest_cluster"].append(_without_empty(table.pop("cluster") | table))

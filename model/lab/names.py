@@ -49,7 +49,7 @@ def require_portable_names(lab: Lab) -> None:
 
 
 def _names(lab: Lab) -> Iterator[tuple[str, NameRule]]:
-    for cluster in (lab, *lab.guests):
+    for cluster in (lab, *lab.nested):
         yield cluster.name, PORTABLE_COMPUTER
         yield from ((node.name, PORTABLE_COMPUTER) for node in cluster.nodes)
         yield from ((vm.name, PORTABLE_OBJECT) for vm in cluster.vms)

@@ -66,9 +66,9 @@ class Scenario:
         return self.lab.definition(self.name)
 
     @property
-    def guests(self) -> ClusterDefinition | None:
+    def nested(self) -> ClusterDefinition | None:
         """The guest cluster, if there is one."""
-        return self.lab.guests[0].definition(f"{self.name}-guests") if self.lab.guests else None
+        return self.lab.nested[0].definition(f"{self.name}-guests") if self.lab.nested else None
 
 
 def parse(file: str, data: str | bytes, lab: Lab | None = None) -> Scenario:
@@ -91,8 +91,8 @@ def parse(file: str, data: str | bytes, lab: Lab | None = None) -> Scenario:
     lab = lab or embedded.read_lab(top, name)
     if lab is None:
         raise ScenarioError(file, top.report.messages())
-    hosts, *guests = (LabNames.of(cluster_lab.definition(name)) for cluster_lab in (lab, *lab.guests))
-    steps = read_steps(top, hosts, guests[0] if guests else None)
+    hosts, *nested = (LabNames.of(cluster_lab.definition(name)) for cluster_lab in (lab, *lab.nested))
+    steps = read_steps(top, hosts, nested[0] if nested else None)
     criteria = read_criteria(top.table("verdict")) if "verdict" in top else None
     lab = _checked(top, lab)
     inside = path is None or path.resolve().is_relative_to(Path(file).parent.resolve())
@@ -102,12 +102,12 @@ def parse(file: str, data: str | bytes, lab: Lab | None = None) -> Scenario:
 
 def _checked(top: Table, lab: Lab) -> Lab:
     """Return the lab as a scenario uses it. Raises ScenarioError if it is unsuitable, or if the file has a problem."""
-    if len(lab.guests) > 1:
+    if len(lab.nested) > 1:
         top.error(
-            "lab", f"the lab has {len(lab.guests)} guest clusters", "a scenario supports one, so remove the others"
+            "lab", f"the lab has {len(lab.nested)} guest clusters", "a scenario supports one, so remove the others"
         )
-    hosts, *guests = (LabNames.of(cluster_lab.definition("")) for cluster_lab in (lab, *lab.guests))
-    for name in (role for guest in guests for role in guest.vms if role in hosts.nodes + hosts.vms):
+    hosts, *nested = (LabNames.of(cluster_lab.definition("")) for cluster_lab in (lab, *lab.nested))
+    for name in (role for cluster in nested for role in cluster.vms if role in hosts.nodes + hosts.vms):
         top.error("lab", f"the name {name!r} is already in use", "rename the guest role, so that steps can refer to it")
     if top.report.problems:
         raise ScenarioError(top.report.file, top.report.messages())

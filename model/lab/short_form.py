@@ -18,7 +18,7 @@ from .lab import MIN_LUN_BYTES
 from .schema import LAB_KEYS, NODE_KEYS
 
 MAX_VOLUMES: Final = 16
-MAX_GUESTS: Final = 8
+MAX_GUEST_NODES: Final = 8
 MAX_OWN_LUNS: Final = 200
 """A lab with more VMs than this has shared volumes by default, because an array has only 256 LUNs."""
 GUEST_CLUSTER: Final = "GUESTS"
@@ -40,7 +40,7 @@ SHORT_KEYS: Final[Schema] = {
     "volumes": Key(int, limits=(0, MAX_VOLUMES)),
     "on_volumes": Key(int, MAX_VMS, limits=(0, MAX_VMS)),
     "volume_size": Key(str),
-    "guests": Key(int, 0, limits=(0, MAX_GUESTS)),
+    "guests": Key(int, 0, limits=(0, MAX_GUEST_NODES)),
     "guest_roles": Key(str, (), many=True, unique=True),
     "owners": Key(int, (), many=True),
     "outside": Key(int, (), many=True, unique=True),

@@ -129,7 +129,7 @@ class AttackChange(Value):
 
     Attributes:
         target: The description of a fault or operation, or the name of a property.
-        guests: The name of the guest cluster, or "" for the host cluster.
+        nested: The name of the guest cluster, or "" for the host cluster.
         original: A property's earlier value.
         links: The links that a link fault acts on.
         value: The value that the run has given a property. Any other is an operator's, and stays.
@@ -138,7 +138,7 @@ class AttackChange(Value):
 
     kind: AttackChangeKind
     target: str
-    guests: str = ""
+    nested: str = ""
     original: int = 0
     links: tuple[LinkRule, ...] = ()
     value: int = 0
@@ -154,7 +154,7 @@ class AttackChange(Value):
         return self.kind not in (AttackChangeKind.PROCESS, AttackChangeKind.LINKS)
 
     def __str__(self) -> str:
-        where = f" in {self.guests}" if self.guests else ""
+        where = f" in {self.nested}" if self.nested else ""
         if self.kind is AttackChangeKind.PROPERTY:
             return f"set {self.target}{where} (it was {self.original})"
         return f"{self.target}{where}"

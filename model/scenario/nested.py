@@ -53,16 +53,16 @@ def shared_with(action: Action, nested: ClusterDefinition) -> Fault | None:
     return replace(action, links=tuple(links)) if links else None
 
 
-def merge_observations(hosts: Observation, guests: Observation) -> Observation:
+def merge_observations(hosts: Observation, nested: Observation) -> Observation:
     """Combine the observations of both clusters. The only shared names are those of guest nodes, which are also VMs."""
     return Observation(
-        groups={**hosts.groups, **guests.groups},
-        nodes={**hosts.nodes, **guests.nodes},
-        running={**hosts.running, **guests.running},
-        refused=hosts.refused | guests.refused,
-        why_unserved={**hosts.why_unserved, **guests.why_unserved},
-        problems=None if hosts.problems is None or guests.problems is None else hosts.problems + guests.problems,
-        silent=hosts.silent | guests.silent,
+        groups={**hosts.groups, **nested.groups},
+        nodes={**hosts.nodes, **nested.nodes},
+        running={**hosts.running, **nested.running},
+        refused=hosts.refused | nested.refused,
+        why_unserved={**hosts.why_unserved, **nested.why_unserved},
+        problems=None if hosts.problems is None or nested.problems is None else hosts.problems + nested.problems,
+        silent=hosts.silent | nested.silent,
         witness=hosts.witness,
         witness_held=hosts.witness_held,
         at_us=hosts.at_us,

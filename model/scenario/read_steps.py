@@ -170,8 +170,8 @@ def _luns(disks: Sequence[str]) -> list[int]:
     return found
 
 
-def read_steps(top: Table, hosts: LabNames, guests: LabNames | None) -> tuple[ScenarioStep, ...]:
-    """Read [[step]]. `guests` are the names in the guest cluster, if there is one."""
+def read_steps(top: Table, hosts: LabNames, nested: LabNames | None) -> tuple[ScenarioStep, ...]:
+    """Read [[step]]. `nested` are the names in the guest cluster, if there is one."""
     tables = [_with_schema(table) for table in top.require_tables("step", "the scenario has no steps")]
     if len(tables) > MAX_STEPS:
         top.error("step", f"the scenario has {len(tables)} steps", f"use at most {MAX_STEPS}")
@@ -181,7 +181,7 @@ def read_steps(top: Table, hosts: LabNames, guests: LabNames | None) -> tuple[Sc
         hosts = replace(hosts, vms=tuple(dict.fromkeys((*hosts.vms, *added))))
     steps: list[ScenarioStep] = []
     for table in tables:
-        steps.append(_read_step(table, hosts, guests))
+        steps.append(_read_step(table, hosts, nested))
         hosts = hosts.after(steps[-1].action)
     _check_times(tables, steps)
     return tuple(steps)
@@ -254,46 +254,46 @@ def _check_times(tables: Sequence[Table], steps: Sequence[ScenarioStep]) -> None
         latest = max(latest, step.at_us or 0)
 
 
-def _read_step(table: Table, hosts: LabNames, guests: LabNames | None) -> ScenarioStep:
+def _read_step(table: Table, hosts: LabNames, nested: LabNames | None) -> ScenarioStep:
     if "do" not in table and any(key in table for key in (*_FAULT_KEYS, *_REQUEST_KEYS)):
         table.error(None, "the step has fault settings but no fault", "add `do`")
     kind = _read_kind(table)
     reply = table.get("reply")
     if not reply or "" in reply or (ANY_REPLY[0] in reply and reply != ANY_REPLY):
         table.error("reply", "reply is empty, or combines 'any' with other replies", "list the acceptable replies")
-    action = None if kind is None else _read_action(table, kind, hosts, guests)
-    expect = _read_expectation(table.table("expect"), hosts.after(action), guests) if "expect" in table else None
+    action = None if kind is None else _read_action(table, kind, hosts, nested)
+    expect = _read_expectation(table.table("expect"), hosts.after(action), nested) if "expect" in table else None
     at_s = table.get("at_s")
     at_us = None if at_s is None else round(at_s * US_PER_S)
     return ScenarioStep(action, at_us, table.get("wait_s"), expect, table.get("remember"), reply)
 
 
-def _read_action(step: Table, kind: ActionKind, names: LabNames, guests: LabNames | None) -> Action | None:
+def _read_action(step: Table, kind: ActionKind, names: LabNames, nested: LabNames | None) -> Action | None:
     if issubclass(kind, Fault):
-        if not guests or not _names_nested(step, kind, guests):
+        if not nested or not _names_nested(step, kind, nested):
             return _read_fault(step, kind, names)
-        fault = _read_fault(step, kind, guests)
+        fault = _read_fault(step, kind, nested)
         if not fault.fits_nested_cluster:
             _refuse_for_nested(step, fault.category)
         return fault
     action = _read_operation(step, kind)
     if action is None:
         return None
-    if guests and names_nested(action, guests.nodes, guests.vms):
-        names = guests
+    if nested and names_nested(action, nested.nodes, nested.vms):
+        names = nested
         if kind not in NESTED_OPERATIONS:
             _refuse_for_nested(step, name_of(kind))
-    if guests and isinstance(action.operation, op.RestoreCheckpoint) and action.operation.vm in guests.nodes:
+    if nested and isinstance(action.operation, op.RestoreCheckpoint) and action.operation.vm in nested.nodes:
         step.invalid("vm", action.operation.vm, "use another VM, because a restored guest node forgets its votes")
     _check_operation(step, action, names)
     return action
 
 
-def _names_nested(step: Table, kind: type[Fault], guests: LabNames) -> bool:
+def _names_nested(step: Table, kind: type[Fault], nested: LabNames) -> bool:
     """Return True if a fault names a guest. Its keys can be checked only once it is known which cluster they mean."""
     unchecked = Table(Report(), step.path, step.values, step.keys)
     fault = kind(**{field.name: unchecked.get(field.name) for field in kind.fields()})
-    return names_nested(fault, guests.nodes, guests.vms)
+    return names_nested(fault, nested.nodes, nested.vms)
 
 
 def _refuse_for_nested(step: Table, action: str) -> None:
@@ -469,8 +469,8 @@ def _read_side(step: Table, names: LabNames) -> tuple[str, ...]:
     return side
 
 
-def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) -> Expectation:
-    nodes, vms = (hosts.nodes, hosts.vms) if guests is None else (hosts.nodes + guests.nodes, hosts.vms + guests.vms)
+def _read_expectation(table: Table, hosts: LabNames, nested: LabNames | None) -> Expectation:
+    nodes, vms = (hosts.nodes, hosts.vms) if nested is None else (hosts.nodes + nested.nodes, hosts.vms + nested.vms)
     values = {
         key: table.get(key) for key in ("within_s", "hold", "healthy", "state", "witness", "answered", *_OF_ONLINE)
     }
@@ -481,7 +481,7 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
         if "all" in listed and len(listed) > 1:
             table.error(key, f"{key} combines 'all' with names", "use one or the other")
         # a cluster without a leader reports no groups, so "all" must be expanded here
-        if "all" in listed and guests is not None:
+        if "all" in listed and nested is not None:
             values[key] = known
     for key in _NODE_LISTS:
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)

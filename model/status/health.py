@@ -73,7 +73,7 @@ class LabState:
     """Everything that health depends on, at one moment.
 
     `stopped`: the processes that are "dead", "frozen" or UNREACHABLE, with that state. `client_errors`: the groups
-    that failed a client's request, with the error. `guest_problems`: one for each unhealthy guest cluster.
+    that failed a client's request, with the error. `nested_problems`: one for each unhealthy guest cluster.
     `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
     because the caller's own container has left their networks.
     """
@@ -82,7 +82,7 @@ class LabState:
     stopped: Mapping[str, str] = field(default_factory=dict)
     array_replies: bool = True
     client_errors: Mapping[str, str] = field(default_factory=dict)
-    guest_problems: tuple[HealthProblem, ...] = ()
+    nested_problems: tuple[HealthProblem, ...] = ()
     disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
     out_of_reach: frozenset[str] = frozenset()
 
@@ -128,7 +128,7 @@ def problems(lab: LabState) -> list[HealthProblem]:
         found += _volume_problems(lab.cluster, volume)
     found += _group_problems(lab)
     found += [HealthProblem(loss.subject, loss.text) for loss in redundancy.lost_failover(lab.cluster)]
-    found += lab.guest_problems
+    found += lab.nested_problems
     return list(dict.fromkeys(found))
 
 

@@ -32,10 +32,8 @@ NODE_JOURNAL_BLOCKS: Final = (8 << 20) // BLOCK_BYTES
 class ProgramDisks:
     """The handler of these routes. Requests wait unless `unpaused` is set."""
 
-    def __init__(
-        self, guest: VmCore, requests: DiskRequests, injected: InjectedFaults, unpaused: asyncio.Event
-    ) -> None:
-        self._guest = guest
+    def __init__(self, core: VmCore, requests: DiskRequests, injected: InjectedFaults, unpaused: asyncio.Event) -> None:
+        self._core = core
         self._requests = requests
         self._injected = injected
         self._unpaused = unpaused
@@ -76,8 +74,8 @@ class ProgramDisks:
     def _areas(self) -> dict[str, tuple[int, range]]:
         """Return each path's disk id, and the sectors that the program may use."""
         areas = {}
-        for number, (disk, sectors) in enumerate(self._guest.drives):
-            first = 0 if number else self._guest.journal_blocks
+        for number, (disk, sectors) in enumerate(self._core.drives):
+            first = 0 if number else self._core.journal_blocks
             areas[f"{DISKS_PATH}/{number}"] = disk, range(first, sectors)
         return areas
 

@@ -93,7 +93,7 @@ def _describe(cluster: str, step: Step) -> str:
 
 
 def _drivers(driver: Driver) -> dict[str, Driver]:
-    return {HOSTS: driver} | {guests.initial_definition.name: guests for guests in nested_drivers(driver)}
+    return {HOSTS: driver} | {nested.initial_definition.name: nested for nested in nested_drivers(driver)}
 
 
 async def plan_lab(
@@ -148,13 +148,13 @@ def _refused_edit(cluster: str, driver: Driver, step: RefusedStep) -> RefusedEdi
     return RefusedEdit((cluster, *step.key), text, remedy)
 
 
-async def _require_guest_nodes(hosts: Driver, guests: Driver, timeout_s: float) -> None:
+async def _require_guest_nodes(hosts: Driver, nested: Driver, timeout_s: float) -> None:
     """Raise Failure if a guest cluster cannot be asked until an operator starts one of its VMs."""
     async with Observer(hosts) as observer:
         snapshot = await _until_quiet(observer, timeout_s, quiet_s=0)
-    idle = idle_guest_nodes(snapshot, guests.definition)
-    if len(idle) == len(guests.definition.nodes):
-        text = "\n".join([f"the edit needs the guest cluster {guests.definition.name}, which is off", *idle.values()])
+    idle = idle_guest_nodes(snapshot, nested.definition)
+    if len(idle) == len(nested.definition.nodes):
+        text = "\n".join([f"the edit needs the guest cluster {nested.definition.name}, which is off", *idle.values()])
         raise Failure(Exit.REFUSED, text, code=EDIT_REFUSED)
 
 

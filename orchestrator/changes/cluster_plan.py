@@ -59,7 +59,7 @@ class ClusterPlan(Value, kw_only=True):
 
 
 def clusters_of(lab: Lab) -> dict[str, Lab]:
-    return {HOSTS: lab} | {guest.name: guest for guest in lab.guests}
+    return {HOSTS: lab} | {nested.name: nested for nested in lab.nested}
 
 
 def touched_keys(applied: AppliedLab, edited: EditedLab) -> set[LabKey]:

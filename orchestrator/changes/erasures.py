@@ -46,8 +46,8 @@ class Erasures:
         self._images = images
         self._conditions = conditions
         self._guest_nodes: set[str] = set()
-        for guest in self._edit.lab.guests:
-            self._guest_nodes.update(node.name for node in guest.nodes)
+        for nested in self._edit.lab.nested:
+            self._guest_nodes.update(node.name for node in nested.nodes)
         self.disks: dict[int, PresentDisk] = {}
         for vm in self._edit.lab.vms:
             for declared in matching.declared[vm.name]:

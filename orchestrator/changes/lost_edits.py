@@ -37,11 +37,11 @@ _COMPARISONS: Final = (
 async def notes_on(driver: Driver, lab: Lab) -> list[str]:
     """Return the notes about a running lab and its guest clusters, whose file was applied as `lab`. Raises Failure."""
     notes = await _notes_on_cluster(driver, lab)
-    described = {guests.name: guests for guests in lab.guests}
-    for guests in nested_drivers(driver):
-        name = guests.initial_definition.name
-        found = await _notes_on_cluster(guests, described[name])
-        notes += [f"in {name}: {for_guest_cluster(note, guests)}" for note in found]
+    described = {nested.name: nested for nested in lab.nested}
+    for nested in nested_drivers(driver):
+        name = nested.initial_definition.name
+        found = await _notes_on_cluster(nested, described[name])
+        notes += [f"in {name}: {for_guest_cluster(note, nested)}" for note in found]
     return notes
 
 

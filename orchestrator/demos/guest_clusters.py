@@ -27,7 +27,7 @@ def guest_cluster() -> tuple[DemoStep, ...]:
     """Return the steps for two guest nodes, each pinned to its own host. First a VM fails, and then a host fails."""
     return (
         DemoStep("The starting point", inspect),
-        DemoStep("A VM crashes", crash_guest),
+        DemoStep("A VM crashes", crash_guest_node),
         DemoStep("A host dies", kill_host),
         DemoStep("The host returns", restart_host),
         DemoStep("Verify the data", verify_data(ROLE)),
@@ -39,7 +39,7 @@ def single_host() -> tuple[DemoStep, ...]:
     alone = OnlyHost()
     return (
         DemoStep("The starting point", inspect),
-        DemoStep("A VM crashes", crash_guest),
+        DemoStep("A VM crashes", crash_guest_node),
         DemoStep("The only host dies", alone.kill),
         DemoStep("The host is restarted", alone.start),
         DemoStep("Verify the data", verify_data(ROLE)),
@@ -52,16 +52,16 @@ def both() -> tuple[DemoStep, ...]:
         DemoStep("The starting point", inspect),
         DemoStep("A host dies, and its VM restarts on the other host", kill_host),
         DemoStep("The host returns, and its VM moves back", restart_host),
-        DemoStep("A VM crashes", crash_guest),
+        DemoStep("A VM crashes", crash_guest_node),
         DemoStep("Verify the data", verify_data(ROLE)),
     )
 
 
 async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     """Describe both clusters and check that the role responds to its client."""
-    assert stage.guests is not None, "this demo needs a guest cluster"
-    hosts, guests = stage.hosts.driver.definition, stage.guests.driver.definition
-    names = " and ".join(node.name for node in guests.nodes)
+    assert stage.nested is not None, "this demo needs a guest cluster"
+    hosts, nested = stage.hosts.driver.definition, stage.nested.driver.definition
+    names = " and ".join(node.name for node in nested.nodes)
     host_layout = "The hosts also form a cluster, which restarts the VMs of a failed host."
     if len(hosts.nodes) == 1:
         host_layout = "Both VMs run on one host."
@@ -70,7 +70,7 @@ async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     yield StepAnnouncement(
         "Inspect both clusters",
         (
-            f"The VMs {names} are the nodes of the guest cluster {guests.name}. A client appends records to "
+            f"The VMs {names} are the nodes of the guest cluster {nested.name}. A client appends records to "
             f"{ROLE}, a role of that cluster. {host_layout}"
         ),
         f"{ROLE} runs in one VM and can fail over to the other.",
@@ -92,16 +92,16 @@ def _vm(stage: Stage, name: str) -> Role:
     return next(group for group in stage.hosts.driver.definition.groups if group.name == name)
 
 
-def _guest_detection(stage: Stage) -> str:
-    assert stage.guests is not None, "this demo needs a guest cluster"
-    return detection_phrase(stage.guests.driver.definition.properties)
+def _nested_detection(stage: Stage) -> str:
+    assert stage.nested is not None, "this demo needs a guest cluster"
+    return detection_phrase(stage.nested.driver.definition.properties)
 
 
 async def _rejoined(stage: Stage) -> bool:
     """Wait until all guest nodes have rejoined. On timeout, report a failed check and return False."""
-    assert stage.guests is not None, "this demo needs a guest cluster"
+    assert stage.nested is not None, "this demo needs a guest cluster"
     try:
-        await stage.guests.until_healthy(HEALTHY_S)
+        await stage.nested.until_healthy(HEALTHY_S)
     except Failure as error:
         stage.narrator.check(False, "", f"the guest cluster did not recover: {error.text}")
         return False
@@ -121,16 +121,16 @@ def _check_failed_over(stage: Stage, recovery: Recovery, lost: str) -> None:
     stage.narrator.note(f"The client kept the same address and got no reply for {recovery.gap.seconds * 1000:.0f} ms.")
 
 
-async def crash_guest(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def crash_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     """Crash the VM that runs the role. The role fails over, and the host restarts the VM."""
-    assert stage.guests is not None, "this demo needs a guest cluster"
-    driver = stage.guests.driver
+    assert stage.nested is not None, "this demo needs a guest cluster"
+    driver = stage.nested.driver
     lost = await stage.owner(ROLE)
     yield StepAnnouncement(
         f"Crash {lost.name}",
         f"`hvc kill {lost.name} --lab {driver.definition.name}` crashes the VM that runs {ROLE}.",
         (
-            f"The other VM detects the failure {_guest_detection(stage)} and takes over {ROLE}. The host restarts "
+            f"The other VM detects the failure {_nested_detection(stage)} and takes over {ROLE}. The host restarts "
             f"{lost.name}, and {ROLE} does not fail back."
         ),
     )
@@ -156,7 +156,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     yield StepAnnouncement(
         f"Kill {host}",
         f"`hvc kill {host}` simulates a power failure. This also stops the VM {vm}, which runs {ROLE}.",
-        f"The other VM detects the failure {_guest_detection(stage)} and takes over {ROLE}. {then}.",
+        f"The other VM detects the failure {_nested_detection(stage)} and takes over {ROLE}. {then}.",
     )
     recovery = await stage.inject(ROLE, lambda: injection.kill(stage.hosts.driver, host))
     if recovery is None:

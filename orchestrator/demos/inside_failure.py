@@ -33,7 +33,7 @@ def follows_its_disk() -> tuple[DemoStep, ...]:
         DemoStep("The nightly checkpoint of D2", second.save),
         DemoStep("The application in D2 is corrupted", second.corrupt),
         DemoStep("D2 is restored", second.restore),
-        DemoStep("A node of the guest cluster is corrupted", corrupt_guest),
+        DemoStep("A node of the guest cluster is corrupted", corrupt_guest_node),
         DemoStep("Verify the data", verify_data(ROLE)),
     )
 
@@ -50,15 +50,15 @@ def recovery() -> tuple[DemoStep, ...]:
 
 async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     """Describe which cluster protects each workload."""
-    assert stage.guests is not None, "this demo needs a guest cluster"
-    guests = stage.guests.driver.definition
-    nodes = [node.name for node in guests.nodes]
+    assert stage.nested is not None, "this demo needs a guest cluster"
+    nested = stage.nested.driver.definition
+    nodes = [node.name for node in nested.nodes]
     alone = [vm.name for vm in stage.hosts.driver.definition.groups if vm.name not in nodes]
     yield StepAnnouncement(
         "Inspect both clusters",
         (
             f"{' and '.join(alone)} are protected only by the host cluster. {ROLE} is a role of the guest "
-            f"cluster {guests.name}, whose nodes are the VMs {' and '.join(nodes)}."
+            f"cluster {nested.name}, whose nodes are the VMs {' and '.join(nodes)}."
         ),
         "All clients are served.",
     )
@@ -151,9 +151,9 @@ class BrokenVm:
         stage.outcomes.append(FaultOutcome(fault, vm, host_action, NO_CLUSTER, gap.seconds, "it is restored", lost))
 
 
-async def corrupt_guest(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def corrupt_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     """Corrupt the VM that runs the role, and check that the role fails over."""
-    assert stage.guests is not None, "this demo needs a guest cluster"
+    assert stage.nested is not None, "this demo needs a guest cluster"
     narrator = stage.narrator
     vm = (await stage.owner(ROLE)).name
     yield StepAnnouncement(
@@ -161,7 +161,7 @@ async def corrupt_guest(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         f"`hvc break vm {vm} --{SYSTEM}` damages the operating system of {vm}, which runs {ROLE}.",
         (
             f"The host cluster cannot repair {vm} either. But the guest cluster detects the failure "
-            f"{detection_phrase(stage.guests.driver.definition.properties)} and moves {ROLE} to the other VM, "
+            f"{detection_phrase(stage.nested.driver.definition.properties)} and moves {ROLE} to the other VM, "
             "which has its own system disk."
         ),
     )

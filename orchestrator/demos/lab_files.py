@@ -237,6 +237,6 @@ def read(text: str, connection_loss: bool = False) -> Lab:
 
     def configure(lab: Lab) -> Lab:
         properties = replace(lab.properties, connection_loss_detection=connection_loss)
-        return replace(lab, properties=properties, guests=tuple(configure(guest) for guest in lab.guests))
+        return replace(lab, properties=properties, nested=tuple(configure(nested) for nested in lab.nested))
 
     return configure(lab_file.parse(text))

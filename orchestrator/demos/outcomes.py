@@ -14,7 +14,7 @@ NO_CLUSTER = "-"
 
 @dataclass(frozen=True, slots=True)
 class FaultOutcome:
-    """A row of the summary. `hosts` and `guests` describe how each cluster reacted.
+    """A row of the summary. `hosts` and `nested` describe how each cluster reacted.
 
     `client` is the group whose client measured the downtime. `until` is the manual action that ended the outage, if
     any. `lost` describes the data loss, and is "" until the data has been verified.
@@ -23,7 +23,7 @@ class FaultOutcome:
     fault: str
     client: str
     hosts: str
-    guests: str
+    nested: str
     downtime_s: float
     until: str = ""
     lost: str = ""
@@ -40,7 +40,7 @@ def table(outcomes: Sequence[FaultOutcome], *, compact: bool = False) -> Table:
     columns = {
         "Fault": [row.fault for row in outcomes],
         "Host cluster": [row.hosts for row in outcomes],
-        "Guest cluster": [row.guests for row in outcomes],
+        "Guest cluster": [row.nested for row in outcomes],
         "Downtime": [row.downtime for row in outcomes],
         "Data lost": [row.lost or "unknown" for row in outcomes],
     }

@@ -69,11 +69,11 @@ class Recovery:
 
 @dataclass(slots=True)
 class Stage:
-    """The shared state of a demo. `guests` is None without a guest cluster; `warnings` come from `hvc check`."""
+    """The shared state of a demo. `nested` is None without a guest cluster; `warnings` come from `hvc check`."""
 
     directory: LabDir
     hosts: Observer
-    guests: Observer | None
+    nested: Observer | None
     narrator: Narrator
     recorder: RunRecorder
     warnings: tuple[str, ...] = ()
@@ -87,8 +87,8 @@ class Stage:
 
     def level(self, group: str) -> Observer:
         """Return the observer of the cluster that contains a group."""
-        if self.guests is not None and any(role.name == group for role in self.guests.driver.definition.groups):
-            return self.guests
+        if self.nested is not None and any(role.name == group for role in self.nested.driver.definition.groups):
+            return self.nested
         return self.hosts
 
     async def owner(self, group: str) -> Owner:
@@ -104,7 +104,7 @@ class Stage:
     async def scene(self) -> topology.DemoScene:
         """Return the current topology of both clusters."""
         return topology.scene(
-            await self.hosts.snapshot(), None if self.guests is None else await self.guests.snapshot()
+            await self.hosts.snapshot(), None if self.nested is None else await self.nested.snapshot()
         )
 
     async def warm(self, *groups: str) -> None:
@@ -123,7 +123,7 @@ class Stage:
     @contextlib.asynccontextmanager
     async def narrating(self) -> AsyncIterator[int]:
         """Show the facts that nodes record while the block runs. Yield the start time in microseconds."""
-        levels = [self.hosts] if self.guests is None else [self.hosts, self.guests]
+        levels = [self.hosts] if self.nested is None else [self.hosts, self.nested]
         zero_us = self.narrator.reset_clock()
         task = asyncio.create_task(self.narrator.follow(*levels), name="narrator")
         try:
@@ -220,16 +220,16 @@ async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[
         for vm in lab.real_vms:
             narrator.note(f"waiting for the guest of {vm.name} to boot; without KVM, that can take a minute or two")
         await hosts.until_healthy(HEALTHY_S + await boot_allowance_s(driver))
-        guests = None
+        nested = None
         real = {vm.name for vm in lab.real_vms}
         clients = {vm: address for vm, address in (await driver.addresses()).vms.items() if vm not in real}
-        for guest in lab.guests[:1]:
-            guests = await stack.enter_async_context(Observer(LocalNestedDriver(directory.guest(guest.name))))
-            await guests.until_healthy(HEALTHY_S)
-            clients |= (await guests.driver.addresses()).vms
+        for cluster in lab.nested[:1]:
+            nested = await stack.enter_async_context(Observer(LocalNestedDriver(directory.nested_dir(cluster.name))))
+            await nested.until_healthy(HEALTHY_S)
+            clients |= (await nested.driver.addresses()).vms
         choice = ClientChoice(only=clients, earlier_records=EARLIER_RECORDS)
         options = RecorderOptions("demo", interval_s=INTERVAL_S, own_lab=True, clients=choice)
-        recorder = await stack.enter_async_context(RunRecorder([hosts] if guests is None else [hosts, guests], options))
-        stage = Stage(directory, hosts, guests, narrator, recorder, tuple(guest_clusters.warnings(lab)))
+        recorder = await stack.enter_async_context(RunRecorder([hosts] if nested is None else [hosts, nested], options))
+        stage = Stage(directory, hosts, nested, narrator, recorder, tuple(guest_clusters.warnings(lab)))
         async with stage.load:
             yield stage

@@ -70,13 +70,13 @@ class DemoScene:
     disks: tuple[DrawnLun, ...]
 
 
-def scene(hosts: Snapshot, guests: Snapshot | None = None) -> DemoScene:
+def scene(hosts: Snapshot, nested: Snapshot | None = None) -> DemoScene:
     """Build the topology from the snapshots of the host cluster and, if there is one, the guest cluster."""
     found = tuple(
-        HostBox(node.name, _state(hosts, node.id), tuple(_rows(hosts, guests, node.id)))
+        HostBox(node.name, _state(hosts, node.id), tuple(_rows(hosts, nested, node.id)))
         for node in hosts.definition.nodes
     )
-    return DemoScene(found, tuple(_disks(hosts, guests)))
+    return DemoScene(found, tuple(_disks(hosts, nested)))
 
 
 def _state(snapshot: Snapshot, node: NodeId) -> str:
@@ -101,7 +101,7 @@ def _owner(snapshot: Snapshot, group: Role) -> tuple[NodeId, str]:
     return row.owner, row.state.name
 
 
-def _rows(hosts: Snapshot, guests: Snapshot | None, node: NodeId) -> Iterator[WorkloadRow]:
+def _rows(hosts: Snapshot, nested: Snapshot | None, node: NodeId) -> Iterator[WorkloadRow]:
     """Yield the VMs that run on a host, each followed by its roles, and then the VMs that could run there."""
     standing_by = []
     for group in hosts.definition.groups:
@@ -110,22 +110,22 @@ def _rows(hosts: Snapshot, guests: Snapshot | None, node: NodeId) -> Iterator[Wo
             runs = state == "ONLINE" and _up(hosts, node)
             note = f"VM on LUN {group.disk.lun}" + ("" if state == "ONLINE" else f", {state.lower()}")
             yield WorkloadRow(StatusMark.IN_USE if runs else StatusMark.LOST, group.name, note)
-            if guests is not None:
-                yield from _roles(guests, group.name, runs)
+            if nested is not None:
+                yield from _roles(nested, group.name, runs)
         elif state != "FAILED" and _up(hosts, node) and (not group.possible or node in group.possible):
             standing_by.append(WorkloadRow(StatusMark.STANDBY, group.name, "can fail over here"))
     yield from standing_by
 
 
-def _roles(guests: Snapshot, vm: str, runs: bool) -> Iterator[WorkloadRow]:
+def _roles(nested: Snapshot, vm: str, runs: bool) -> Iterator[WorkloadRow]:
     """Yield the guest cluster roles that run or could run in a VM."""
-    node = next((node.id for node in guests.definition.nodes if node.name == vm), None)
+    node = next((node.id for node in nested.definition.nodes if node.name == vm), None)
     if node is None:
         return
-    alive = runs and _up(guests, node)
-    for role in guests.definition.groups:
-        owner, state = _owner(guests, role)
-        note = f"role of {guests.definition.name}"
+    alive = runs and _up(nested, node)
+    for role in nested.definition.groups:
+        owner, state = _owner(nested, role)
+        note = f"role of {nested.definition.name}"
         if owner == node:
             here = alive and state == "ONLINE"
             yield WorkloadRow(StatusMark.IN_USE if here else StatusMark.LOST, role.name, note, inside=True)
@@ -133,8 +133,8 @@ def _roles(guests: Snapshot, vm: str, runs: bool) -> Iterator[WorkloadRow]:
             yield WorkloadRow(StatusMark.STANDBY, role.name, "can fail over here", inside=True)
 
 
-def _disks(hosts: Snapshot, guests: Snapshot | None) -> Iterator[DrawnLun]:
-    levels = [hosts] if guests is None else [hosts, guests]
+def _disks(hosts: Snapshot, nested: Snapshot | None) -> Iterator[DrawnLun]:
+    levels = [hosts] if nested is None else [hosts, nested]
     nodes = {
         initiator_name(node.name): (node.name, _up(level, node.id))
         for level in levels

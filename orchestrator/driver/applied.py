@@ -97,7 +97,7 @@ class AppliedLab(Value, kw_only=True):
             state = EditFinished() if lab == applied else EditPrepared()
         nodes = {node.id: node for node in running.nodes if (HOSTS, "node", node.name) in self.unfinished.keys}
         nodes |= {node.id: node for node in (*applied.nodes, *lab.nodes)}
-        luns = {lun.id for cluster in (applied, *applied.guests) for lun in cluster.luns}
+        luns = {lun.id for cluster in (applied, *applied.nested) for lun in cluster.luns}
         luns.update(*lab.guest_luns.values())
 
         def with_known_luns(cluster: Lab) -> Lab:
@@ -108,7 +108,7 @@ class AppliedLab(Value, kw_only=True):
         lab = replace(
             with_known_luns(lab),
             nodes=tuple(nodes[node] for node in sorted(nodes)),
-            guests=tuple(map(with_known_luns, lab.guests)),
+            nested=tuple(map(with_known_luns, lab.nested)),
             portal=portal,
             file_witness=initial.file_witness,
             witness_port=witness.witness_port,
@@ -163,8 +163,8 @@ class AppliedLab(Value, kw_only=True):
         """
         lab = self.process_lab
         found = {HOSTS: _definition(initial[HOSTS], lab, self.version.lab)}
-        for guest in lab.guests:
-            found[guest.name] = replace(initial[guest.name], domain=guest.domain)
+        for nested in lab.nested:
+            found[nested.name] = replace(initial[nested.name], domain=nested.domain)
         return found
 
 

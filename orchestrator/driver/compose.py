@@ -85,8 +85,8 @@ def processes_of(definition: ClusterDefinition, record: ProjectRecord) -> tuple[
     is_external = record.external_witness and definition.witness == record.cluster.witness
     witness = () if definition.file_witness is None or is_external else ((WITNESS_SERVICE, ProcessRole.WITNESS, 0),)
     nodes = tuple((node.name, ProcessRole.NODE, int(node.id)) for node in definition.nodes)
-    guests = tuple((switch_of(guest.name), ProcessRole.SWITCH, 0) for guest in record.guests)
-    return (*buses, ("san", ProcessRole.SAN, 0), *witness, *nodes, ("switch", ProcessRole.SWITCH, 0), *guests)
+    nested = tuple((switch_of(cluster.name), ProcessRole.SWITCH, 0) for cluster in record.nested)
+    return (*buses, ("san", ProcessRole.SAN, 0), *witness, *nodes, ("switch", ProcessRole.SWITCH, 0), *nested)
 
 
 def missing_witness_server() -> LabMember:

@@ -65,9 +65,9 @@ class Local:
         self.link_store = LinkStore(directory.genesis)
         self.host_data = HostData.stored(directory.path)
         self._children: dict[str, Child] = dict(children or {})
-        inner = [guest.load() for guest in directory.guests()]
+        inner = [nested.load() for nested in directory.nested_dirs()]
         self.guest_nodes = frozenset(
-            p.spec.name for guest_state in inner if guest_state is not None for p in guest_state.processes
+            p.spec.name for nested_state in inner if nested_state is not None for p in nested_state.processes
         )
         """The VMs that are guest cluster nodes. Unlike other VMs, they do not serve a journal to clients."""
 

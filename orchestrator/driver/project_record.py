@@ -41,7 +41,7 @@ class ProjectRecord(Value):
     """
 
     cluster: ClusterDefinition
-    guests: tuple[ClusterDefinition, ...]
+    nested: tuple[ClusterDefinition, ...]
     probes: dict[str, ReadinessProbe]
     ports: SwitchPortTable
     windows: dict[str, Any]
@@ -53,14 +53,14 @@ class ProjectRecord(Value):
     @property
     def definitions(self) -> dict[str, ClusterDefinition]:
         """The initial definitions, by the first part of a `LabKey`."""
-        return {HOSTS: self.cluster} | {guest.name: guest for guest in self.guests}
+        return {HOSTS: self.cluster} | {nested.name: nested for nested in self.nested}
 
     @property
     def guest_nodes(self) -> frozenset[str]:
         """The VMs that are nodes of a guest cluster."""
         names: set[str] = set()
-        for guest in self.guests:
-            names.update(node.name for node in guest.nodes)
+        for nested in self.nested:
+            names.update(node.name for node in nested.nodes)
         return frozenset(names)
 
     def probes_of(self, current: ClusterDefinition) -> dict[str, ReadinessProbe]:
@@ -82,7 +82,7 @@ def definition_of(lab: Lab) -> ClusterDefinition:
 def first_ports(lab: Lab) -> SwitchPortTable:
     """Return the ports of a lab by the order of its file."""
     table = {}
-    for name, cluster in ((HOSTS, lab), *((guest.name, guest) for guest in lab.guests)):
+    for name, cluster in ((HOSTS, lab), *((nested.name, nested) for nested in lab.nested)):
         table[name] = {group.name: port for port, group in enumerate(cluster.groups, FIRST_VM_PORT)}
     table[HOSTS] |= {name: port for port, name in enumerate(lab.guest_ports, DIRECTORY_PORT + 1)}
     return table
@@ -92,7 +92,7 @@ def record_of(lab: Lab) -> ProjectRecord:
     """Return the record of a new lab. Raises Failure as `definition_of` does."""
     return ProjectRecord(
         cluster=definition_of(lab),
-        guests=tuple(map(definition_of, lab.guests)),
+        nested=tuple(map(definition_of, lab.nested)),
         probes={vm.name: vm.readiness for vm in lab.real_vms if vm.readiness is not None},
         ports=first_ports(lab),
         windows=lab.windows,

@@ -212,11 +212,11 @@ class LabDir:
         """Whether any process of the lab has saved state."""
         return any(self.path.glob("data/*/*")) or any(self.path.glob("genesis/*"))
 
-    def guest(self, name: str) -> LabDir:
+    def nested_dir(self, name: str) -> LabDir:
         """Return the directory of a guest cluster, which is inside the directory of its host lab."""
         return LabDir(self.path / GUESTS / name)
 
-    def guests(self) -> list[LabDir]:
+    def nested_dirs(self) -> list[LabDir]:
         """Return the directories of this lab's guest clusters."""
         folder = self.path / GUESTS
         return [LabDir(entry) for entry in sorted(folder.iterdir()) if entry.is_dir()] if folder.is_dir() else []
@@ -393,8 +393,8 @@ class LabDir:
         ):
             for path in self.path.glob(pattern):
                 path.unlink()
-        for guest in self.guests():
-            guest.forget()
+        for nested in self.nested_dirs():
+            nested.forget()
 
     def reset(self) -> None:
         """Remove data, logs and the stored definition, so that the next start creates a new cluster. Raises OSError."""

@@ -93,7 +93,7 @@ def files_before_upgrade(directory: LabDir) -> dict[Path, bytes | None]:
     if check_format(directory) == FORMAT:
         return {}
     files = [directory.path / ownership.FILE]
-    for there in (directory, *directory.guests()):
+    for there in (directory, *directory.nested_dirs()):
         files += [there.format, there.definition, there.path / PROBES_FILE, there.options, there.applied]
     return {file: file.read_bytes() if file.exists() else None for file in files}
 
@@ -219,10 +219,10 @@ def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
     _save(directory.definition, definition)
 
 
-def definitions(directory: LabDir, guests: Iterable[str]) -> dict[str, ClusterDefinition]:
-    """Return the stored definitions of a lab and its `guests`, by the first part of a `LabKey`. Raises Unreadable."""
+def definitions(directory: LabDir, nested: Iterable[str]) -> dict[str, ClusterDefinition]:
+    """Return the stored definitions of a lab and its `nested` ones, by the first part of a `LabKey`. Raises Unreadable."""
     found = {}
-    for name, there in ((HOSTS, directory), *((guest, directory.guest(guest)) for guest in guests)):
+    for name, there in ((HOSTS, directory), *((inner, directory.nested_dir(inner)) for inner in nested)):
         if (definition := cluster(there)) is None:
             raise Unreadable(there.definition, "the file is missing, but the lab has data", there.remedy)
         found[name] = definition

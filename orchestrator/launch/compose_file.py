@@ -125,7 +125,7 @@ def render(lab: Lab, options: ComposeOptions) -> str:
         lab=lab,
         options=options,
         project=options.project or lab.name.lower(),
-        clusters=[cluster.name for cluster in (lab, *lab.guests)],
+        clusters=[cluster.name for cluster in (lab, *lab.nested)],
         image=container_image.default_tag(qemu=options.qemu or bool(lab.real_vms)),
         has_witness_server=options.witness or options.temporary or lab.own_witness is not None,
         broker_image=BROKER_IMAGE,
@@ -206,8 +206,8 @@ def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
     """Return the parts of a lab that need a service, port, network or mount. None of them contains a comma."""
     parts = [FORMAT_PART, *(f"node {node.name}" for node in lab.nodes)]
     parts += [f"bus {bus} on {network}" for bus, network in heartbeat_networks(lab.cluster_networks).items()]
-    for guest in lab.guests:
-        parts += [f"guest node {guest.name}/{node.name}" for node in guest.nodes]
+    for nested in lab.nested:
+        parts += [f"guest node {nested.name}/{node.name}" for node in nested.nodes]
     parts += [f"published port {port} of {name}" for (_, name), port in container_ports.fixed_ports(lab).items()]
     parts += [f"{service} with {settings}" for service, settings in service_settings(lab).items()]
     if swarm and lab.own_witness is not None:
@@ -252,7 +252,7 @@ def switches_of(lab: Lab, offset: int, ports: Mapping[PortUser, int] | None = No
     taken = {CONSOLE_PORT + offset, *fixed.values()}
     candidates = (port for port in range(FIRST_VM_PORT + offset, 1 << 16) if port not in taken)
     switches = {HOSTS: SwitchService(lab.name, compose.SWITCH_SERVICE, [])}
-    switches |= {guest.name: SwitchService(guest.name, switch_of(guest.name).lower(), []) for guest in lab.guests}
+    switches |= {nested.name: SwitchService(nested.name, switch_of(nested.name).lower(), []) for nested in lab.nested}
     numbers = count(1)
     for user, target in container_ports.published(lab, ports or {}).items():
         cluster, name = user
@@ -279,7 +279,7 @@ def _added_ports(ports: Mapping[PortUser, int]) -> range:
 def free_offset(lab: Lab) -> int:
     """Return the lowest offset at which the lab's ports are free on this machine. Raises Failure."""
     fixed = set(lab.fixed_guest_ports.values())
-    for cluster in (lab, *lab.guests):
+    for cluster in (lab, *lab.nested):
         fixed.update(vm.port for vm in cluster.vms)
     for offset in OFFSETS:
         wanted = {port + offset for port in (CONSOLE_PORT, *_added_ports(container_ports.published(lab, {})))}
@@ -297,7 +297,7 @@ def _principals(lab: Lab) -> dict[str, str]:
     services = [authority.bus(name).name for name in lab.buses]
     services += [compose.SAN_SERVICE, compose.WITNESS_SERVICE, *(switch.service for switch in switches_of(lab, 0))]
     principals = {service: service for service in services}
-    for cluster in (lab, *lab.guests):
+    for cluster in (lab, *lab.nested):
         principals |= {node.name.lower(): authority.node_name(node.name) for node in cluster.nodes}
     return principals
 
@@ -316,7 +316,7 @@ def _require_supported(lab: Lab) -> None:
 
 def differences(lab: Lab) -> Iterator[str]:
     """Yield what works differently for this lab in containers than on local processes."""
-    if lab.guests:
+    if lab.nested:
         yield "a live migration restarts a guest node, because a process cannot move between containers"
     if lab.portal is not None:
         yield "the portal in [iscsi] is not opened in containers"
@@ -325,7 +325,7 @@ def differences(lab: Lab) -> Iterator[str]:
     for vm in lab.real_vms:
         if vm.readiness is not None and vm.readiness.command:
             yield f"the readiness command of {vm.name} is not run in containers; use a TCP or HTTP probe"
-    for cluster in (lab, *lab.guests):
+    for cluster in (lab, *lab.nested):
         for role in cluster.roles:
             if any(dict(resource.properties).keys() & {"command_line", "script_file"} for resource in role.resources):
                 yield f"the commands of {role.name} run in the hosts' containers; mount their files in an override file"

@@ -23,7 +23,7 @@ from runtime.process import config, container_health, durable_files
 from runtime.process.config import HostPort, ProcessConfig
 from runtime.security import consent, credentials
 
-from .deployment import Deployment, NodeLocation, first_guests, guest_program, witness_config
+from .deployment import Deployment, NodeLocation, first_guests, nested_program, witness_config
 
 FOLDER: Final = "processes"
 """The folder next to the cluster definition that has SERVICE.json for each service."""
@@ -86,16 +86,16 @@ def configs_of(
     if has_witness_server:
         address = HostPort(_ALL_NETWORKS, compose.WITNESS_PORT)
         configs[compose.WITNESS_SERVICE] = witness_config(None, _DATA, address, power_loss_safe=swarm)
-    for guest in lab.guests:
-        configs |= _guest_configs(guest, deployment, record)
+    for nested in lab.nested:
+        configs |= _nested_configs(nested, deployment, record)
     return configs
 
 
-def _guest_configs(guest: Lab, hosts: Deployment, record: ProjectRecord) -> dict[str, ProcessConfig]:
+def _nested_configs(nested: Lab, hosts: Deployment, record: ProjectRecord) -> dict[str, ProcessConfig]:
     """Return the configurations of a guest cluster, whose nodes reach each other through the hosts' switch."""
-    cluster = record.definitions[guest.name]
+    cluster = record.definitions[nested.name]
     nodes = {}
-    for node in guest.nodes:
+    for node in nested.nodes:
         nodes[node.id] = NodeLocation(
             address=HostPort(compose.SWITCH_SERVICE, hosts.client_ports[node.name]),
             advertise=compose.SWITCH_SERVICE,
@@ -104,9 +104,9 @@ def _guest_configs(guest: Lab, hosts: Deployment, record: ProjectRecord) -> dict
         )
     deployment = replace(
         hosts,
-        definition=_guest_definition(hosts.definition, guest.name),
+        definition=_nested_definition(hosts.definition, nested.name),
         nodes=nodes,
-        client_ports=record.ports[guest.name],
+        client_ports=record.ports[nested.name],
         first_guests=None,
         in_vms=True,
         address_per_network=False,
@@ -115,9 +115,9 @@ def _guest_configs(guest: Lab, hosts: Deployment, record: ProjectRecord) -> dict
         witness_server=None,
         rotate_logs=(_GUESTS,),
     )
-    configs: dict[str, ProcessConfig] = {switch_of(guest.name).lower(): deployment.switch_config(guest, cluster.id)}
-    for node in guest.nodes:
-        process = deployment.node_config(guest, node)
+    configs: dict[str, ProcessConfig] = {switch_of(nested.name).lower(): deployment.switch_config(nested, cluster.id)}
+    for node in nested.nodes:
+        process = deployment.node_config(nested, node)
         for host in hosts.nodes.values():  # a role listens in the container of its VM's host
             configs[_on_host(node.name, host.advertise)] = msgspec.structs.replace(process, advertise=host.advertise)
     return configs
@@ -127,7 +127,7 @@ def _on_host(guest_node: str, host: str) -> str:
     return f"{guest_node}@{host}".lower()
 
 
-def _guest_definition(definition: Path, cluster: str) -> Path:
+def _nested_definition(definition: Path, cluster: str) -> Path:
     return definition.with_name(f"guest-{cluster}.json")
 
 
@@ -150,7 +150,7 @@ def file_of(definition: Path, service: str) -> Path:
     return definition.parent / FOLDER / f"{service}.json"
 
 
-def make_guest_folders(record: ProjectRecord) -> None:
+def make_nested_folders(record: ProjectRecord) -> None:
     """Create the guest nodes' data folders, if this container has their volume. Raises OSError."""
     if os.path.ismount(_GUESTS):
         for vm in record.guest_nodes:
@@ -176,7 +176,7 @@ def save_edited(applied: AppliedLab, earlier: ProjectRecord, ports: SwitchPortTa
     record = replace(
         project_record.record_of(lab),
         cluster=definitions[HOSTS],
-        guests=tuple(definitions[guest.name] for guest in earlier.guests),
+        nested=tuple(definitions[nested.name] for nested in earlier.nested),
         ports=ports,
         added_hosts=applied.processes.added_hosts,
         vm_ids=applied.processes.vm_ids,
@@ -198,14 +198,14 @@ def save(
     record = record or project_record.record_of(lab)
     configs = configs_of(lab, definition, swarm=swarm, has_data=has_data, record=record)
     files = {file_of(definition, name): config.encode(process) for name, process in configs.items()}
-    for guest in record.guests:
-        files[_guest_definition(definition, guest.name)] = canonical_json.dump(guest)
+    for nested in record.nested:
+        files[_nested_definition(definition, nested.name)] = canonical_json.dump(nested)
     for vm in record.guest_nodes:
         for host in lab.nodes:
             name = _on_host(vm, host.name)
             arguments = [config.OPTION, str(file_of(definition, name))]
             arguments += [credentials.OPTION, f"/guest-credentials/{vm.lower()}"]
-            files[_program_file(definition, name)] = guest_program(arguments, _GUESTS / f"{vm}.log", adoptable=False)
+            files[_program_file(definition, name)] = nested_program(arguments, _GUESTS / f"{vm}.log", adoptable=False)
     files[definition.with_name(project_record.FILE)] = canonical_json.dump(record)
     files[definition] = canonical_json.dump(record.cluster)  # last, because it shows that the others exist
     consent.grant_new(folder, lab.resources, sees_scripts=False)  # the lab file was trusted

@@ -29,8 +29,8 @@ def issue(root: Path, record: ProjectRecord, *, secure: bool) -> None:
         compose.BUS_PORT, "0.0.0.0", Path(compose_credentials.ROOT), secure=secure, log_connections=False
     )
     principals = [*buses, authority.ARRAY, authority.WITNESS, *authority.principals_of(record.cluster)]
-    for guest in record.guests:
-        principals += authority.principals_of(guest, switch_of(guest.name))
+    for nested in record.nested:
+        principals += authority.principals_of(nested, switch_of(nested.name))
     with owner.reporting():
         issuer.issue(principals, secure=secure)
         for bus in buses:

@@ -27,7 +27,7 @@ def _wanted(lab: Lab) -> dict[PortUser, int]:
     """Return the ports that users connect to, with the number that the lab file gives on their machine, or 0."""
     without_clients = _without_clients(lab)
     wanted: dict[PortUser, int] = {}
-    for name, cluster in ((HOSTS, lab), *((guest.name, guest) for guest in lab.guests)):
+    for name, cluster in ((HOSTS, lab), *((nested.name, nested) for nested in lab.nested)):
         wanted |= {(name, vm.name): vm.port for vm in cluster.vms if (name, vm.name) not in without_clients}
         wanted |= {(name, service): 0 for service in cluster.services}
     return wanted | {(HOSTS, name): lab.fixed_guest_ports.get(name, 0) for name in lab.guest_ports}
@@ -36,8 +36,8 @@ def _wanted(lab: Lab) -> dict[PortUser, int]:
 def _without_clients(lab: Lab) -> list[PortUser]:
     """Return the VMs whose own port only the lab connects to."""
     names = [vm.name for vm in lab.real_vms]
-    for guest in lab.guests:
-        names += [node.name for node in guest.nodes]
+    for nested in lab.nested:
+        names += [node.name for node in nested.nodes]
     return [(HOSTS, name) for name in names]
 
 
@@ -84,7 +84,7 @@ def of_switches(lab: Lab, listed: Mapping[PortUser, int], earlier: SwitchPortTab
     # The ports for added VMs would not suffice for a large lab.
     unpublished = users if len(listed) >= MAX_PUBLISHED else internal
     table = {}
-    for cluster in (HOSTS, *(guest.name for guest in lab.guests)):
+    for cluster in (HOSTS, *(nested.name for nested in lab.nested)):
         own = {name: port for (owner, name), port in listed.items() if owner == cluster}
         names = [name for owner, name in users if owner == cluster]
         ports = _kept_ports(names, own, None if earlier is None else earlier[cluster])

@@ -115,7 +115,7 @@ class Deployment:
         """Return the array's configuration. Without `portal_ports`, the portal for outside initiators stays closed."""
         luns = []
         masks = []
-        for cluster in (lab, *lab.guests):  # each LUN is presented to the nodes of only one cluster
+        for cluster in (lab, *lab.nested):  # each LUN is presented to the nodes of only one cluster
             luns += [(lun.id, lun.blocks) for lun in cluster.luns]
             own = {lun.id for lun in cluster.luns}.difference(*lab.guest_luns.values())
             masks.append(LunMask(tuple(sorted(own)), cluster.initiators()))
@@ -193,7 +193,7 @@ def witness_config(
     )
 
 
-def guest_program(arguments: Sequence[str], log: Path, *, adoptable: bool = True) -> bytes:
+def nested_program(arguments: Sequence[str], log: Path, *, adoptable: bool = True) -> bytes:
     """Return the program file that makes a VM run `hvc --module node` with these arguments."""
     program = {"driver": "node", "arguments": arguments, "log": str(log), "adoptable": adoptable}
     return json.dumps(program, indent=1).encode()

@@ -23,7 +23,7 @@ def _update(folder: Path, trusted: Sequence[ResourceDefinition], *, sees_scripts
 
 async def update_local(directory: LabDir, trusted: Sequence[ResourceDefinition]) -> None:
     """Renew the consent to `trusted`, and end any other that the user has withdrawn. Raises Failure or OSError."""
-    for cluster in (directory, *directory.guests()):
+    for cluster in (directory, *directory.nested_dirs()):
         if consent.grant_files(cluster.path):
             with await directory.lock():
                 _update(cluster.path, trusted, sees_scripts=True)

@@ -163,8 +163,8 @@ def require_startable(lab: Lab) -> None:
 
 def _require_supported(lab: Lab) -> None:
     """Raise Failure (REFUSED) if the lab has a part that works only on Linux, and this is another system."""
-    for guest in lab.guests:
-        system.require_linux(f"guest cluster {guest.name}", "its nodes move between hosts through abstract sockets")
+    for nested in lab.nested:
+        system.require_linux(f"guest cluster {nested.name}", "its nodes move between hosts through abstract sockets")
     for role in lab.roles:
         if any(resource.type in SERVICES for resource in role.resources):
             system.require_linux(f"role {role.name}", "its node must check which user connects to the role's disk")
@@ -232,7 +232,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
 
 
 def _levels(lab: Lab, directory: LabDir) -> list[tuple[Lab, LabDir]]:
-    return [(lab, directory), *((guest, directory.guest(guest.name)) for guest in lab.guests)]
+    return [(lab, directory), *((nested, directory.nested_dir(nested.name)) for nested in lab.nested)]
 
 
 def _create(lab: Lab, directory: LabDir, options: StartOptions) -> tuple[AppliedLab, dict[str, ClusterDefinition]]:
@@ -251,11 +251,11 @@ def applied_lab(directory: LabDir, version: LabVersion) -> tuple[AppliedLab, dic
     found_format = stored.check_format(directory) if directory.format.exists() else OLDEST_FORMAT
     if not unrecorded.is_unrecorded(directory.path, found_format):
         applied = records.load(directory.path, directory.remedy)
-        return applied, stored.definitions(directory, (guest.name for guest in applied.version.lab.guests))
+        return applied, stored.definitions(directory, (nested.name for nested in applied.version.lab.nested))
     unrecorded.require_no_saved_guests(directory.data("array"))
-    initial = stored.definitions(directory, (guest.name for guest in directory.guests()))
+    initial = stored.definitions(directory, (nested.name for nested in directory.nested_dirs()))
     sizes: dict[int, int] = {}
-    for there in (*directory.guests(), directory):
+    for there in (*directory.nested_dirs(), directory):
         sizes |= unrecorded.lun_sizes(there.path / "luns.json", "sizes")
     return unrecorded.record_of(version, initial, sizes), initial
 
@@ -329,7 +329,7 @@ async def reconfigure(directory: LabDir, applied: AppliedLab) -> list[str]:
                 running.tied_to,
                 running.tied_started,
                 running.lab_file,
-                definitions=applied.definitions(stored.definitions(directory, (guest.name for guest in lab.guests))),
+                definitions=applied.definitions(stored.definitions(directory, (nested.name for nested in lab.nested))),
                 added_hosts=applied.processes.added_hosts,
                 running=running,
             )

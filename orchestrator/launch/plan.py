@@ -31,7 +31,7 @@ from runtime.process.config import HostPort, ProcessConfig
 from runtime.process.system import boot_id
 from runtime.security import authority, credentials
 
-from .deployment import Deployment, NodeLocation, first_guests, guest_program, witness_config
+from .deployment import Deployment, NodeLocation, first_guests, nested_program, witness_config
 
 
 def _configure(directory: LabDir, name: str, process: ProcessConfig, principal: str) -> tuple[str, ...]:
@@ -54,14 +54,14 @@ def _issue_credentials(lab: Lab, directory: LabDir, definitions: Mapping[str, Cl
         authority.WITNESS,
         *authority.principals_of(definitions[HOSTS]),
     ]
-    for guest in lab.guests:
-        principals += authority.principals_of(definitions[guest.name], f"switch-{guest.name}")
+    for nested in lab.nested:
+        principals += authority.principals_of(definitions[nested.name], f"switch-{nested.name}")
     with owner.reporting():
         directory.authority.issue(principals, secure=lab.secure, hosts=(lab.bind, socket.gethostname()))
 
 
-def guest_runtime(
-    guest: Lab, directory: LabDir, definition: ClusterDefinition, deployment: Deployment, ports: Sequence[int]
+def nested_runtime(
+    nested: Lab, directory: LabDir, definition: ClusterDefinition, deployment: Deployment, ports: Sequence[int]
 ) -> Runtime:
     """Write the program files of a guest cluster's VMs, and return the cluster's record.
 
@@ -70,17 +70,17 @@ def guest_runtime(
     directory.make()
     stored.save_cluster(directory, definition)
     records = []
-    for node in guest.nodes:
+    for node in nested.nodes:
         data = directory.data(node.name)
         data.mkdir(exist_ok=True, mode=0o700)
         log = str(directory.log(node.name))
-        process = deployment.node_config(guest, node)
+        process = deployment.node_config(nested, node)
         arguments = _configure(directory, node.name, process, authority.node_name(node.name))
-        program_file(directory, node.name).write_bytes(guest_program(arguments, Path(log)))
+        program_file(directory, node.name).write_bytes(nested_program(arguments, Path(log)))
         host, port = deployment.nodes[node.id].address
         spec = ProcessSpec(node.name, ProcessRole.NODE, (), host, port, log, node=node.id, data=str(data))
         records.append(ProcessRecord(spec))
-    vms, services = clients(guest, ports)
+    vms, services = clients(nested, ports)
     return Runtime(definition, boot_id(), tuple(records), vms, services=services)
 
 
@@ -131,8 +131,8 @@ class PortsBusy(Exception):
 def new_definitions(lab: Lab, directory: LabDir) -> dict[str, ClusterDefinition]:
     """Return the definitions of a lab without data, by the first part of a `LabKey`."""
     definitions = {HOSTS: lab.running_definition(_cluster_id(directory, lab.name))}
-    for guest in lab.guests:
-        definitions[guest.name] = guest.definition(_cluster_id(directory.guest(guest.name), guest.name))
+    for nested in lab.nested:
+        definitions[nested.name] = nested.definition(_cluster_id(directory.nested_dir(nested.name), nested.name))
     return definitions
 
 
@@ -157,7 +157,7 @@ def runtime_of(
     definitions = definitions or new_definitions(lab, directory)
     definition = definitions[HOSTS]
     stored.save_cluster(directory, definition)
-    guests = _guests(lab, directory, assigned, chaos, definitions)
+    nested = _guests(lab, directory, assigned, chaos, definitions)
     _issue_credentials(lab, directory, definitions)
     deployment = _host_deployment(lab, directory, assigned, chaos)
     deployment = replace(deployment, added_hosts=frozenset(added_hosts), first_guests=first_guests(definition))
@@ -167,7 +167,7 @@ def runtime_of(
         *_witnesses(lab, directory, assigned),
         *_nodes(lab, directory, deployment),
         _switch(lab, directory, deployment, definition, "switch"),
-        *guests,
+        *nested,
     ]
     vms, services = clients(lab, assigned.switch)
     return Runtime(
@@ -192,7 +192,7 @@ def ports_of_other_labs(directory: LabDir) -> set[int]:
     """Return the ports recorded by other labs. A dead process's port is included, since it is needed for a restart."""
     taken: set[int] = set()
     beside = [other for other in labs(directory.path.parent) if other.path != directory.path]
-    for other in [cluster for lab in beside for cluster in (lab, *lab.guests())]:
+    for other in [cluster for lab in beside for cluster in (lab, *lab.nested_dirs())]:
         with contextlib.suppress(Unreadable):  # another lab's damaged record must not stop this lab from starting
             runtime = other.load()
             if runtime is not None:
@@ -215,9 +215,9 @@ def _wanted_ports(lab: Lab, directory: LabDir) -> list[tuple[str, int]]:
         *((f"array portal {at}", 0) for at in range(portals)),
         *([("iSCSI portal", lab.portal.port)] if lab.portal is not None else []),
     ]
-    for guest in lab.guests:
-        wanted += [(f"role {role.name} of {guest.name}", role.port) for role in guest.vms]
-        wanted += [(f"role {name} of {guest.name}", 0) for name in guest.services]
+    for nested in lab.nested:
+        wanted += [(f"role {role.name} of {nested.name}", role.port) for role in nested.vms]
+        wanted += [(f"role {name} of {nested.name}", 0) for name in nested.services]
     return [
         *wanted,
         *((witness.server, 0) for witness in directory.added_witnesses()),
@@ -268,7 +268,7 @@ def choose_ports(lab: Lab, directory: LabDir, running: Runtime | None = None) ->
         witness=take(int(lab.own_witness is not None)),
         iscsi=take(portals),
         portal=take(int(lab.portal is not None)),
-        roles=take(sum(len(guest.vms) + len(guest.services) for guest in lab.guests)),
+        roles=take(sum(len(nested.vms) + len(nested.services) for nested in lab.nested)),
         added_witnesses=take(len(directory.added_witnesses())),
         by_user=tuple(zip((what for what, _ in wanted), real, strict=True)),
     )
@@ -319,9 +319,9 @@ def _deployment(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) ->
 
 def _host_deployment(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) -> Deployment:
     programs = {}
-    for guest in lab.guests:
-        for vm in guest.nodes:
-            programs[vm.name] = program_file(directory.guest(guest.name), vm.name)
+    for nested in lab.nested:
+        for vm in nested.nodes:
+            programs[vm.name] = program_file(directory.nested_dir(nested.name), vm.name)
     return replace(
         _deployment(lab, directory, assigned, chaos),
         witness=HostPort(assigned.host, assigned.witness[0]) if assigned.witness else None,
@@ -380,21 +380,21 @@ def _guests(
     machines = {vm.vm: vm.port for vm in clients(lab, assigned.switch)[0]}
     specs = []
     ports_left = iter(assigned.roles)
-    for guest in lab.guests:
-        inner = directory.guest(guest.name)
-        definition = definitions[guest.name]
-        role_ports = tuple(islice(ports_left, len(guest.vms) + len(guest.services)))
-        node_ports = tuple(machines[node.name] for node in guest.nodes)
+    for nested in lab.nested:
+        inner = directory.nested_dir(nested.name)
+        definition = definitions[nested.name]
+        role_ports = tuple(islice(ports_left, len(nested.vms) + len(nested.services)))
+        node_ports = tuple(machines[node.name] for node in nested.nodes)
         inside = replace(assigned, nodes=node_ports, switch=role_ports)
         deployment = replace(
-            _deployment(guest, inner, inside, chaos),
+            _deployment(nested, inner, inside, chaos),
             in_vms=True,
             added_ports=inner.added_ports,
             power_loss_safe=True,
             rotate_logs=(directory.logs, inner.logs),
         )
-        inner.save(guest_runtime(guest, inner, definition, deployment, role_ports))
-        specs.append(_switch(guest, directory, deployment, definition, f"switch-{guest.name}"))
+        inner.save(nested_runtime(nested, inner, definition, deployment, role_ports))
+        specs.append(_switch(nested, directory, deployment, definition, f"switch-{nested.name}"))
     return specs
 
 

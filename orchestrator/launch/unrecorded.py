@@ -87,7 +87,7 @@ def record_of(version: LabVersion, initial: Mapping[str, ClusterDefinition], siz
     Raises Failure if the file was edited. The edit would otherwise count as applied.
     """
     lab = version.lab
-    clusters = {HOSTS: with_image_disks(lab, initial[HOSTS])} | {guest.name: guest for guest in lab.guests}
+    clusters = {HOSTS: with_image_disks(lab, initial[HOSTS])} | {cluster.name: cluster for cluster in lab.nested}
     edited = [f"guest cluster {name} was added or removed" for name in sorted(clusters.keys() ^ initial.keys())]
     for name in sorted(clusters.keys() & initial.keys()):
         stored = initial[name]
@@ -101,8 +101,8 @@ def record_of(version: LabVersion, initial: Mapping[str, ClusterDefinition], siz
         head = f"lab {lab.name!r} is from an earlier version, and its file has changed since; nothing was changed"
         remedy = "undo the edit, start the lab once to upgrade it, and then edit the file again"
         raise Failure(Exit.REFUSED, "\n".join([head, *edited[:MAX_DIFFERENCES]]), remedy, code=EDIT_REFUSED)
-    guests = tuple(_as_stored(guest, initial[guest.name], sizes) for guest in lab.guests)
-    return AppliedLab.created(replace(version, lab=replace(_as_stored(lab, initial[HOSTS], sizes), guests=guests)))
+    nested = tuple(_as_stored(cluster, initial[cluster.name], sizes) for cluster in lab.nested)
+    return AppliedLab.created(replace(version, lab=replace(_as_stored(lab, initial[HOSTS], sizes), nested=nested)))
 
 
 def record_of_project(version: LabVersion, folder: Path) -> AppliedLab:

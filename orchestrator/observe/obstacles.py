@@ -62,9 +62,9 @@ def remaining(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     return {} if unsettled - failed_roles else found
 
 
-def idle_guest_nodes(hosts: Snapshot, guests: ClusterDefinition) -> dict[str, str]:
+def idle_guest_nodes(hosts: Snapshot, nested: ClusterDefinition) -> dict[str, str]:
     """Return the nodes of a guest cluster whose VMs the hosts will not start."""
-    names = [node.name for node in guests.nodes]
+    names = [node.name for node in nested.nodes]
     found = to_start(names)(hosts, math.inf)
     for name in names:
         if hosts.group(name) is None:

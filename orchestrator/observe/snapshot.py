@@ -42,10 +42,10 @@ class Snapshot(ClusterView):
     attack: AttackRecord | None = None
     is_complete: bool = True
     """False if `definition` may lack VMs, roles and disks; see `known_layout`."""
-    guest_problems: tuple[health.HealthProblem, ...] = ()
+    nested_problems: tuple[health.HealthProblem, ...] = ()
     """Set by `orchestrator.operate.nested.lab_health`, because an `Observer` sees only one cluster."""
-    guests: tuple[Snapshot, ...] = ()
-    """The guest clusters, which are set together with `guest_problems`."""
+    nested: tuple[Snapshot, ...] = ()
+    """The guest clusters, which are set together with `nested_problems`."""
     unused_data: tuple[str, ...] = ()
     """The remarks about `unread_luns`. Set by `orchestrator.operate.storage.unused_data`, which reads them."""
 
@@ -142,7 +142,7 @@ class Snapshot(ClusterView):
         array_replies = self.luns is not None
         out_of_reach = frozenset(m.name for m in self.members if m.is_out_of_reach)
         return health.LabState(
-            self, stopped, array_replies, self.client_errors, self.guest_problems, disconnected, out_of_reach
+            self, stopped, array_replies, self.client_errors, self.nested_problems, disconnected, out_of_reach
         )
 
     def why_unserved(self, name: str) -> str:

@@ -33,7 +33,7 @@ async def perform(
 async def _guest_nodes_restarted(observer: Observer, operation: Operation) -> list[str]:
     """Return the running guest nodes that an operation moves between containers."""
     driver = observer.driver
-    if not (isinstance(operation, Move | Pause) and isinstance(driver, Compose | InContainer) and driver.record.guests):
+    if not (isinstance(operation, Move | Pause) and isinstance(driver, Compose | InContainer) and driver.record.nested):
         return []
     snapshot = await observer.poll()
     moved = []

@@ -37,14 +37,14 @@ def lab_for(scenario: Scenario, transports: Sequence[Transport] = (), time_scale
         lab,
         nodes=nodes,
         write_cache=CUTS_POWER in fault_categories(scenario),
-        guests=tuple(map(_temporary, lab.guests)),
+        nested=tuple(map(_temporary, lab.nested)),
     )
     return at_time_scale(_temporary(lab), time_scale)
 
 
 def _temporary(lab: Lab) -> Lab:
     """Return one cluster with free ports, so that it can run next to the same lab, and with room for its clients."""
-    guest_nodes = {node.name for guests in lab.guests for node in guests.nodes}
+    guest_nodes = {node.name for nested in lab.nested for node in nested.nodes}
     minimum = {vm.role.disk.lun: SYSTEM_BYTES for vm in lab.vms if vm.name in guest_nodes}
     return replace(
         lab,
@@ -83,7 +83,7 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
     if not scenario.lab.paths:
         yield f"{scenario.name}: [lab]: `paths` is 0; a real array always has a port"
     for number, step in enumerate(scenario.steps, 1):
-        if scenario.lab.guests and step.action == KillProcess(ORCHESTRATOR):
+        if scenario.lab.nested and step.action == KillProcess(ORCHESTRATOR):
             yield (
                 f"{scenario.name}: step {number}: `kill orchestrator`: a lab with guests cannot outlive its "
                 "orchestrator"

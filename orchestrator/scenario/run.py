@@ -51,7 +51,7 @@ from .running_lab import HEALTHY_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
 MAX_WORKLOAD_S: Final = 2 * 3600.0
-GUESTS_HEALTHY_S: Final = 120.0
+NESTED_HEALTHY_S: Final = 120.0
 """How long to wait for a healthy guest cluster, whose nodes start only after their VMs have booted."""
 
 Progress = Callable[[str], None]
@@ -59,11 +59,11 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class RunningLab:
-    """The running lab of a scenario. `guests` is the driver of its guest cluster, if any."""
+    """The running lab of a scenario. `nested` is the driver of its guest cluster, if any."""
 
     driver: Driver
     orchestrator: Orchestrator | None = None
-    guests: Driver | None = None
+    nested: Driver | None = None
     variables: Mapping[str, str] = field(default_factory=dict)
     """The environment variables with which `hvc` selects this lab."""
 
@@ -123,8 +123,8 @@ async def run(
         hosts = await stack.enter_async_context(Observer(lab.driver))
         await images.install(hosts, config, progress)
         levels = [ClusterUnderTest(lab.driver, hosts, progress, lab.orchestrator)]
-        if lab.guests is not None:
-            levels.append(ClusterUnderTest(lab.guests, await stack.enter_async_context(Observer(lab.guests)), progress))
+        if lab.nested is not None:
+            levels.append(ClusterUnderTest(lab.nested, await stack.enter_async_context(Observer(lab.nested)), progress))
         result = await _run_in(scenario, levels, progress, lab.variables, own_lab=True)
     return replace(result, seconds=loop.time() - began)
 
@@ -176,7 +176,7 @@ async def attached(driver: Driver, progress: Progress = launcher.silent) -> Asyn
 
 async def healthy_limit_s(levels: Sequence[ClusterUnderTest]) -> float:
     """Return how many real seconds a lab may take to become healthy."""
-    limit_s = HEALTHY_S if len(levels) == 1 else GUESTS_HEALTHY_S
+    limit_s = HEALTHY_S if len(levels) == 1 else NESTED_HEALTHY_S
     return max([await stretched(limit_s, level) for level in levels])
 
 
@@ -273,7 +273,7 @@ async def _start_lab(
             yield RunningLab(
                 driver,
                 compose_project.OrchestratorContainer(driver),
-                guests=next(iter(nested_drivers(driver)), None),
+                nested=next(iter(nested_drivers(driver)), None),
                 variables={"HVC_COMPOSE": "1", "HVC_PROJECT": driver.project},
             )
     elif KILLS_ORCHESTRATOR in fault_categories(scenario):
@@ -282,9 +282,9 @@ async def _start_lab(
     else:
         directory = LabDir(home / name)
         async with launcher.tied(lab, directory, StartOptions(tied=True)) as tied:
-            if scenario.guests is None:
+            if scenario.nested is None:
                 yield RunningLab(tied, variables=variables)
             else:
                 yield RunningLab(
-                    tied, guests=LocalNestedDriver(directory.guest(scenario.guests.name)), variables=variables
+                    tied, nested=LocalNestedDriver(directory.nested_dir(scenario.nested.name)), variables=variables
                 )

@@ -12,7 +12,7 @@ from model.scenario.faults import Fault, HealLinks, LinkFault, ProcessFault
 from model.scenario.link_changes import without_links
 from model.values import replace
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.faults.attack_claim import AttackClaim, guests_name, repair_of
+from orchestrator.operate.faults.attack_claim import AttackClaim, nested_name, repair_of
 
 
 class UndoLog:
@@ -22,7 +22,7 @@ class UndoLog:
         self._claim = claim
         self._observer = observer
         self._driver = observer.driver
-        self._guests = guests_name(observer.driver)
+        self._nested = nested_name(observer.driver)
 
     async def before(self, action: Action) -> None:
         """Record what an action is about to change."""
@@ -32,7 +32,7 @@ class UndoLog:
                 pass
             case LinkFault():
                 links = tuple(action.selected(self._driver.definition))
-                change = AttackChange(AttackChangeKind.LINKS, describe_action(action), self._guests, links=links)
+                change = AttackChange(AttackChangeKind.LINKS, describe_action(action), self._nested, links=links)
                 await self._claim.record(change)
             case Fault() | Submit(op.Stop() | op.Shutdown() | op.Pause()):
                 await self._record_repair(action)
@@ -41,7 +41,7 @@ class UndoLog:
                 for name, value in operation.properties().items():
                     original = int(getattr(properties, name))
                     await self._claim.record(
-                        AttackChange(AttackChangeKind.PROPERTY, name, self._guests, original, value=value)
+                        AttackChange(AttackChangeKind.PROPERTY, name, self._nested, original, value=value)
                     )
             case _:
                 pass
@@ -49,7 +49,7 @@ class UndoLog:
     async def after(self, action: Action) -> None:
         """Forget the changes that a successful action has undone."""
         action = self._with_lab_spelling(action)
-        await self._claim.forget(lambda change: change.guests == self._guests and self._undoes(action, change))
+        await self._claim.forget(lambda change: change.nested == self._nested and self._undoes(action, change))
 
     async def _record_repair(self, action: Action) -> None:
         text = f"{action.category} {action.names(op.Ref.NODE)[0]}" if isinstance(action, Submit) else ""
@@ -57,7 +57,7 @@ class UndoLog:
             kind = AttackChangeKind.STORED if isinstance(repair, Fault) else AttackChangeKind.OPERATION
             kind = AttackChangeKind.PROCESS if isinstance(repair, ProcessFault) else kind
             step = json.dumps(keys_of(repair))
-            await self._claim.record(AttackChange(kind, text or describe_action(action), self._guests, repair=step))
+            await self._claim.record(AttackChange(kind, text or describe_action(action), self._nested, repair=step))
 
     def _undoes(self, action: Action, change: AttackChange) -> bool:
         repair = repair_of(change)

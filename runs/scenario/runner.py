@@ -89,7 +89,7 @@ class ScenarioRunner:
         # The requests that `repair` sends take effect later.
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}")
-        nested = self._scenario.guests
+        nested = self._scenario.nested
         if isinstance(action, BreakVm) and action.damages_disk and nested is not None:
             self._damaged_nodes.update(node.name for node in nested.nodes if node.name == action.target)
 

@@ -74,7 +74,7 @@ class CheckpointChecker:
         """Return True if an instance was ordered to erase its disk."""
         return vm in self._tasks and self._tasks[vm].order.kind is OrderKind.ERASE
 
-    def guest_wrote(self, vm: VmInstance) -> None:
+    def vm_wrote(self, vm: VmInstance) -> None:
         """Note that a sector of one of a VM's disks has changed."""
         if vm in self._tasks:
             self._tasks[vm].writes += 1
@@ -97,7 +97,7 @@ class CheckpointChecker:
             disk.views[order.id] = disk.current.copy()
         elif order.kind is OrderKind.RESTORE:
             disk.views[CURRENT] = disk.views[order.checkpoint].copy()
-            disk.last_guest = 0
+            disk.last_instance = 0
         elif order.kind is OrderKind.MERGE:
             for checkpoint in {*before.pins} - {*tree.pins} - task.checkpoints:
                 del disk.views[checkpoint]
@@ -150,7 +150,7 @@ class CheckpointChecker:
                 return f"{disk.name} has not done {order.kind.name} order {order.id}"
         return ""
 
-    def guest_runs(self, vm: VmInstance, uses: Mapping[int, CheckedDisk], memory: bytes | None) -> None:
+    def vm_runs(self, vm: VmInstance, uses: Mapping[int, CheckedDisk], memory: bytes | None) -> None:
         """Check a guest that boots, or that continues from the saved state `memory`."""
         disks = [use.disk for use in uses.values()]
         is_fenced = not all(use.is_current for use in uses.values())
@@ -162,7 +162,7 @@ class CheckpointChecker:
         if memory is not None:
             self.count("saved states")
         for disk in disks:
-            disk.last_guest = vm.fencing_token
+            disk.last_instance = vm.fencing_token
 
     def _start_problem(self, vm: VmInstance, disks: list[DiskState], memory: bytes | None) -> str:
         if any(disk.overwritten for disk in disks):
@@ -172,6 +172,6 @@ class CheckpointChecker:
             is_due = task.order.instance <= vm.fencing_token
             if is_due and (undone := self._undone(task.order)):
                 return f"a guest runs after a restore, but {undone}"
-        if memory is not None and memory != memory_of(disks[0].last_guest):
+        if memory is not None and memory != memory_of(disks[0].last_instance):
             return f"{vm.group} continues from a saved state that is damaged or older than its disk"
         return ""

@@ -43,7 +43,7 @@ class DiskState:
         self.overwritten = False  # another disk took some of its blocks after it was removed
         self.orders: set[int] = set()  # the orders that it has committed
         self.fence = 0  # the newest fencing token with which an instance got the disk
-        self.last_guest = 0  # the fencing token of the last guest that ran on these contents
+        self.last_instance = 0  # the fencing token of the last guest that ran on these contents
         self.keys: dict[int, int] = {}  # key on a volume -> the newest fencing token that wrote with that key
 
     @property

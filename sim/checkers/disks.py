@@ -251,7 +251,7 @@ class DiskChecker:
 
     def vm_online(self, vm: VmInstance, memory: bytes | None) -> None:
         """Check a guest that begins to run."""
-        self.sectors.checkpoints.guest_runs(vm, self.sectors.uses[vm], memory)
+        self.sectors.checkpoints.vm_runs(vm, self.sectors.uses[vm], memory)
         if vm.start.real is not None:
             self._real_guests.add((vm.group, vm.fencing_token))
 

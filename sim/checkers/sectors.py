@@ -219,7 +219,7 @@ class SectorChecker:
         else:
             return
         use.contents.sectors[sector] = data
-        self.checkpoints.guest_wrote(use.vm)
+        self.checkpoints.vm_wrote(use.vm)
 
     # Commits
 

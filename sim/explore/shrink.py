@@ -268,7 +268,7 @@ class NestedShrinker:
         self.schedule: tuple[LayeredFault, ...] = tuple(
             sorted(
                 [(False, scheduled) for scheduled in found.host_schedule]
-                + [(True, scheduled) for scheduled in found.guest_schedule],
+                + [(True, scheduled) for scheduled in found.nested_schedule],
                 key=lambda entry: entry[1].at_us,
             )
         )
@@ -285,9 +285,9 @@ class NestedShrinker:
         last = max((scheduled.at_us for _, scheduled in schedule), default=0)
         minutes = min(self.plan.hosts.minutes, (last + SETTLE_US + 30 * US_PER_S) / US_PER_S / 60)
         plan = replace(self.plan, hosts=replace(self.plan.hosts, minutes=minutes))
-        hosts = [scheduled for guest, scheduled in schedule if not guest]
-        guests = [scheduled for guest, scheduled in schedule if guest]
-        verdict = run_nested_history(plan, self.seed, hosts, guests, judged=True)
+        hosts = [scheduled for cluster, scheduled in schedule if not cluster]
+        nested = [scheduled for cluster, scheduled in schedule if cluster]
+        verdict = run_nested_history(plan, self.seed, hosts, nested, judged=True)
         if verdict.verdict.ok or kind_of(verdict.verdict.broken) != self.kind:
             return False
         self.plan, self.found, self.schedule = plan, verdict, schedule

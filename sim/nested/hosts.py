@@ -156,13 +156,13 @@ class HostMachine(Machine):
     def freeze(self, effects: int = 0) -> None:
         """Freeze the host and the guest nodes in its VMs."""
         super().freeze(effects)
-        self._stall_guests()
+        self._stall_vms()
 
     def _count_down(self) -> None:
         super()._count_down()
-        self._stall_guests()
+        self._stall_vms()
 
-    def _stall_guests(self) -> None:
+    def _stall_vms(self) -> None:
         if self.frozen:
             for sim in self._hosted():
                 self._listener.held(sim, "host")
@@ -170,14 +170,14 @@ class HostMachine(Machine):
     def thaw(self) -> None:
         """Thaw the host and its guest nodes, in random order."""
         hosted = self._hosted() if self.frozen else []
-        guests_first = bool(hosted) and self._hosts.random.random() < 0.5
-        if guests_first:
-            self._release_guests(hosted)
+        nested_first = bool(hosted) and self._hosts.random.random() < 0.5
+        if nested_first:
+            self._release_vms(hosted)
         super().thaw()
-        if not guests_first and not self.frozen:
-            self._release_guests(hosted)
+        if not nested_first and not self.frozen:
+            self._release_vms(hosted)
 
-    def _release_guests(self, hosted: list[HostedVm]) -> None:
+    def _release_vms(self, hosted: list[HostedVm]) -> None:
         for sim in hosted:
             if sim.exists:
                 self._listener.released(sim, "host")

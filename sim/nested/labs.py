@@ -21,7 +21,7 @@ from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import ScheduledAction, draw
 
 MAX_HOSTS: Final = 4
-MAX_GUESTS: Final = 4
+MAX_GUEST_NODES: Final = 4
 MAX_OTHER_VMS: Final = 3
 """Maximum number of VMs that are not guest nodes."""
 GUESTS_CLASS: Final = "guest cluster"
@@ -48,14 +48,14 @@ class NestedPlan:
     """
 
     hosts: Plan
-    guests: Plan
+    nested: Plan
     apart: bool = True
     pinned: bool = False
     one_array: bool = True
 
     def host_definition(self) -> ClusterDefinition:
         renamed = _renamed(self.hosts.definition(), self._vms())
-        count = self.guests.nodes
+        count = self.nested.nodes
         groups = list(renamed.groups)
         for at in range(count):
             group = groups[at]
@@ -67,20 +67,20 @@ class NestedPlan:
             groups[at] = group
         return replace(renamed, name="hosts", id="hosts", groups=tuple(groups))
 
-    def guest_definition(self) -> ClusterDefinition:
-        return replace(_renamed(self.guests.definition(), self._nodes()), name="guests", id="guests")
+    def nested_definition(self) -> ClusterDefinition:
+        return replace(_renamed(self.nested.definition(), self._nodes()), name="guests", id="guests")
 
     @property
-    def has_host_per_guest(self) -> bool:
+    def has_host_per_node(self) -> bool:
         """True if each guest node can have its own host."""
-        return self.hosts.nodes >= self.guests.nodes and not self.pinned
+        return self.hosts.nodes >= self.nested.nodes and not self.pinned
 
     def _vms(self) -> dict[str, str]:
-        return {f"D{n}": f"G{n}" for n in range(1, self.guests.nodes + 1)}
+        return {f"D{n}": f"G{n}" for n in range(1, self.nested.nodes + 1)}
 
     def _nodes(self) -> dict[str, str]:
-        nodes = {f"HyperV-{n}": f"G{n}" for n in range(1, self.guests.nodes + 1)}
-        return nodes | {f"D{n}": f"S{n}" for n in range(1, self.guests.vms + 1)}
+        nodes = {f"HyperV-{n}": f"G{n}" for n in range(1, self.nested.nodes + 1)}
+        return nodes | {f"D{n}": f"S{n}" for n in range(1, self.nested.vms + 1)}
 
     def schedule(self, seed: int) -> tuple[tuple[ScheduledAction, ...], tuple[ScheduledAction, ...]]:
         """Generate the faults of a seed, for the hosts and for the guests."""
@@ -88,17 +88,17 @@ class NestedPlan:
         hosts = tuple(
             _renamed_fault(scheduled, self._vms())
             for scheduled in sorted(drawn, key=lambda scheduled: scheduled.at_us)
-            if self._spares_guests(scheduled.action)
+            if self._spares_nested(scheduled.action)
         )
-        drawn = draw(self.guests, seed + 1_000_003)
-        guests = (
+        drawn = draw(self.nested, seed + 1_000_003)
+        nested = (
             _renamed_fault(scheduled, self._nodes())
             for scheduled in drawn
             if scheduled.action.category not in _NOT_IN_VMS
         )
-        return hosts, tuple(guests)
+        return hosts, tuple(nested)
 
-    def _spares_guests(self, action: Action) -> bool:
+    def _spares_nested(self, action: Action) -> bool:
         """Return False if an operation would leave a guest node without a host, or discard its store.
 
         Raft's guarantees do not hold if saved state is discarded.
@@ -109,7 +109,7 @@ class NestedPlan:
             case Submit(op.SetNode() as change):
                 return not (change.memory_mb or change.processors)
             case Submit(op.SetCluster(settings)):
-                return self.has_host_per_guest or ENFORCED_ANTI_AFFINITY not in settings
+                return self.has_host_per_node or ENFORCED_ANTI_AFFINITY not in settings
             case _:
                 return True
 
@@ -119,7 +119,7 @@ class NestedPlan:
         end = int(self.hosts.minutes * 60 * US_PER_S)
         for _ in range(chance.randrange(5) if self.hosts.nodes > 1 and not self.pinned else 0):
             at, lasts = chance.randrange(end), chance.randrange(10, 60) * US_PER_S
-            target = f"{OWNER_OF}D{1 + chance.randrange(self.guests.nodes)}"
+            target = f"{OWNER_OF}D{1 + chance.randrange(self.nested.nodes)}"
             if chance.random() < 0.7:
                 yield ScheduledAction(at, FreezeProcess(target), lasts)
                 if chance.random() < 0.4:  # the host cannot reach the array right after it thaws
@@ -129,13 +129,13 @@ class NestedPlan:
             else:
                 yield ScheduledAction(at, PartitionNodes(side=(target,)), lasts)
         for _ in range(chance.randrange(6) if self.hosts.nodes > 1 and not self.pinned else 0):
-            vm, how = f"D{1 + chance.randrange(self.guests.nodes)}", chance.choice(_MOVES)
+            vm, how = f"D{1 + chance.randrange(self.nested.nodes)}", chance.choice(_MOVES)
             yield ScheduledAction(chance.randrange(end), Submit(op.Move(vm, type=how)))
 
     def describe(self) -> str:
         """Describe the lab in one line."""
         parts = ["apart"] * self.apart + ["without failover"] * self.pinned + ["one array"] * self.one_array
-        return f"hosts: {self.hosts.describe()}; guests: {self.guests.describe()}; {', '.join(parts)}"
+        return f"hosts: {self.hosts.describe()}; guests: {self.nested.describe()}; {', '.join(parts)}"
 
 
 def _renamed(definition: ClusterDefinition, names: Mapping[str, str]) -> ClusterDefinition:
@@ -165,7 +165,7 @@ def random_nested(seed: int, minutes: float) -> NestedPlan:
     """Generate a random nested lab: one or more hosts, two or more guest nodes, and any profile and witness."""
     chance = random.Random(f"{seed}/nested")
     wanted = Plan(minutes=minutes, operations=_OF_VOTES if random.Random(f"{seed}/votes").random() < 0.4 else ())
-    nodes = 2 + min(chance.randrange(MAX_GUESTS - 1), chance.randrange(MAX_GUESTS - 1))
+    nodes = 2 + min(chance.randrange(MAX_GUEST_NODES - 1), chance.randrange(MAX_GUEST_NODES - 1))
     vms = nodes + chance.randrange(MAX_OTHER_VMS + 1)
     hosts = replace(
         random_plan(seed, wanted),
@@ -174,28 +174,26 @@ def random_nested(seed: int, minutes: float) -> NestedPlan:
         hardware=0,  # a guest node that no host can start would leave its cluster down for good
         real_vms=0,  # a guest node runs in a VM without an image
     )  # fmt: skip
-    guests = replace(
+    nested = replace(
         random_plan(seed + 1_000_003, wanted),
         nodes=nodes, vms=1 + chance.randrange(3), roles=0, volumes=0, on_volumes=0, policies=0, requests_every_s=2.0,
         layout_changes=False,  # a guest cluster's roles and disks come from the lab file
     )  # fmt: skip
     if not hosts.paths:
         hosts = replace(hosts, paths=1)
-    if not guests.paths:
-        guests = replace(guests, paths=1)
+    if not nested.paths:
+        nested = replace(nested, paths=1)
     apart, pinned, one_array = chance.random() < 0.7, chance.random() < 0.25, chance.random() < 0.5
-    plan = NestedPlan(hosts, guests, apart, pinned, one_array)
-    return replace(
-        plan, hosts=_fitting(hosts, plan.has_host_per_guest), guests=_fitting(guests, has_host_per_guest=True)
-    )
+    plan = NestedPlan(hosts, nested, apart, pinned, one_array)
+    return replace(plan, hosts=_fitting(hosts, plan.has_host_per_node), nested=_fitting(nested, has_host_per_node=True))
 
 
-def _fitting(plan: Plan, has_host_per_guest: bool) -> Plan:
+def _fitting(plan: Plan, has_host_per_node: bool) -> Plan:
     """Remove properties that refer to a missing node, or that enforce anti-affinity when there are too few hosts."""
     kept = (
         (name, value)
         for name, value in plan.properties
         if (name != "lower_quorum_priority_node_id" or int(value) <= plan.nodes)
-        and (name != ENFORCED_ANTI_AFFINITY or has_host_per_guest)
+        and (name != ENFORCED_ANTI_AFFINITY or has_host_per_node)
     )
     return replace(plan, properties=tuple(kept))

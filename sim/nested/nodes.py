@@ -64,7 +64,7 @@ class NestedNode(Machine):
 
     def __init__(self, world: NestedWorld, node: NodeId, saved: SavedState, write: Write) -> None:
         super().__init__(world, node, saved)
-        self._guests = world
+        self._nested = world
         self._write = write
         self.core = NodeCore(world.definition, node, saved)  # placeholder until the VM boots
         self.vm: HostedVm | None = None
@@ -115,7 +115,7 @@ class NestedNode(Machine):
         if self._holds:
             return
         if self._world.now - since > NOTICED_US:
-            self._guests.disturbances.disturbed()
+            self._nested.disturbances.disturbed()
         self.frozen = self._stuck
         if self._wanted and not self.alive:
             self.start()
@@ -210,7 +210,7 @@ class NestedNode(Machine):
 
     def has_saved(self, effect: ef.Save) -> None:
         """Report a completed save to the checker, even if the node never saw it complete."""
-        self._as_this_copy(self._guests.checker.saved, self, effect)
+        self._as_this_copy(self._nested.checker.saved, self, effect)
 
     def _process_queued(self) -> None:
         """Process the queued events in order. Events for the node's groups do not wait for a pending save."""
@@ -262,11 +262,11 @@ class NestedNode(Machine):
     @property
     def stale(self) -> bool:
         """True if the VM has failed over and this is the old copy of the node."""
-        return self._guests.machines[self.node] is not self
+        return self._nested.machines[self.node] is not self
 
     def _as_this_copy(self, act: Callable[..., None], *arguments: Any) -> None:
         """Call `act` with this copy registered as the node, so that checkers see a stale node's own state."""
-        machines = self._guests.machines
+        machines = self._nested.machines
         successor = machines[self.node]
         machines[self.node] = self
         try:
@@ -276,7 +276,7 @@ class NestedNode(Machine):
 
     def successor(self, saved: SavedState) -> NestedNode:
         """Create the node that runs in the failed-over VM while this copy may still exist."""
-        successor = NestedNode(self._guests, self.node, saved, self._write)
+        successor = NestedNode(self._nested, self.node, saved, self._write)
         successor.run_id = self.run_id + RUN_ID_OFFSET
         successor.links = dict(self.links)  # keep the cuts
         return successor
@@ -287,14 +287,14 @@ class NestedNetwork(SimulatedNetwork):
 
     def __init__(self, world: NestedWorld) -> None:
         super().__init__(world, world.machines)
-        self._guests = world
+        self._nested = world
 
     def _awake(self, node: NodeId) -> list[NestedNode]:
-        return [stale for stale in self._guests.stale_nodes if stale.node == node and stale.alive and not stale.frozen]
+        return [stale for stale in self._nested.stale_nodes if stale.node == node and stale.alive and not stale.frozen]
 
     def _received(self, bus: str, to: NodeId, event: ev.MessageReceived) -> None:
-        awake = self._awake(to) if self._guests.stale_nodes else []
-        if awake and self._guests.random.random() < 0.5:
+        awake = self._awake(to) if self._nested.stale_nodes else []
+        if awake and self._nested.random.random() < 0.5:
             if self.passes_calls(bus, event.sender, to):
                 awake[-1].deliver(event)
         else:
@@ -302,7 +302,7 @@ class NestedNetwork(SimulatedNetwork):
 
     def _heartbeat_arrives(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
         super()._heartbeat_arrives(bus, sender, beat, to)
-        for stale in tuple(self._guests.stale_nodes):
+        for stale in tuple(self._nested.stale_nodes):
             if to not in (NO_NODE, stale.node):
                 continue
             passes = self.passes_heartbeats(bus, sender, stale.node)

@@ -35,9 +35,9 @@ class NestedVerdict:
 
     verdict: SeedVerdict
     host_facts: tuple[Fact, ...]
-    guest_facts: tuple[Fact, ...]
+    nested_facts: tuple[Fact, ...]
     host_schedule: tuple[ScheduledAction, ...]
-    guest_schedule: tuple[ScheduledAction, ...]
+    nested_schedule: tuple[ScheduledAction, ...]
 
 
 def _is_of_the_array(action: Action) -> bool:
@@ -52,46 +52,46 @@ class _Both:
     def __init__(
         self,
         plan: NestedPlan,
-        nested: NestedLab,
+        lab: NestedLab,
         hosts: Iterable[ScheduledAction],
-        guests: Iterable[ScheduledAction],
+        nested: Iterable[ScheduledAction],
         recorder: SimulatedRecorder | None,
     ) -> None:
-        self.nested = nested
-        self.hosts = FaultPlayer(nested.hosts, hosts, recorder)
-        self.guests = FaultPlayer(nested.guests, guests, recorder)
-        self._array = FaultInjector(nested.guests) if plan.one_array else None
-        self._operator = FaultPlayer(nested.hosts, (), recorder)
+        self.lab = lab
+        self.hosts = FaultPlayer(lab.hosts, hosts, recorder)
+        self.nested = FaultPlayer(lab.nested, nested, recorder)
+        self._array = FaultInjector(lab.nested) if plan.one_array else None
+        self._operator = FaultPlayer(lab.hosts, (), recorder)
         self._forwarded = 0
 
     def until(self, end_us: int) -> None:
         """Run both clusters until `end_us`, injecting the faults due before then."""
         while True:
-            due = [play.next_us for play in (self.hosts, self.guests) if play.next_us is not None]
+            due = [play.next_us for play in (self.hosts, self.nested) if play.next_us is not None]
             at = min(due, default=end_us)
             if at >= end_us:
                 break
-            at = max(at, self.nested.hosts.now)
+            at = max(at, self.lab.hosts.now)
             self.hosts.until(at + 1)
             self._same_array()
-            self.guests.until(at + 1)
-        self.nested.run_until(end_us)
+            self.nested.until(at + 1)
+        self.lab.run_until(end_us)
 
     def _same_array(self) -> None:
         """Count new host faults as disturbances of the guest cluster. If the array is shared, copy its faults too."""
         new = self.hosts.performed[self._forwarded :]
         self._forwarded += len(new)
         if new:
-            self.nested.guests.now = self.nested.hosts.now
-            self.nested.guests.disturbances.disturbed()
+            self.lab.nested.now = self.lab.hosts.now
+            self.lab.nested.disturbances.disturbed()
         for scheduled in new:
             if self._array is not None and _is_of_the_array(scheduled.action):
                 self._array.inject(scheduled.action)
 
     def repair_all(self) -> None:
         self.hosts.repair_all()
-        self.nested.guests.now = self.nested.hosts.now
-        self.guests.repair_all()
+        self.lab.nested.now = self.lab.hosts.now
+        self.nested.repair_all()
         self._switch_on()
 
     def _switch_on(self) -> None:
@@ -99,9 +99,9 @@ class _Both:
 
         Not every Windows Server version detects a failed service inside a VM.
         """
-        nested = self.nested
-        nested.hosts.after(POLL_US, self._switch_on)
-        for node in nested.guests.nodes.values():
+        lab = self.lab
+        lab.hosts.after(POLL_US, self._switch_on)
+        for node in lab.nested.nodes.values():
             if node.vm is None or not node.vm.exists:
                 with suppress(NoSuchTarget):
                     self._operator.inject(Submit(op.Online(node.name)))
@@ -120,62 +120,62 @@ def run_nested_history(
     plan: NestedPlan,
     seed: int,
     hosts: Iterable[ScheduledAction],
-    guests: Iterable[ScheduledAction],
+    nested: Iterable[ScheduledAction],
     *,
     judged: bool = False,
 ) -> NestedVerdict:
     """Simulate a nested lab with the given faults. For `judged`, see `run_history`."""
     began = time.perf_counter()
-    every_us = int(plan.guests.requests_every_s * US_PER_S)
-    nested = NestedLab(plan.host_definition(), plan.guest_definition(), seed, every_us)
-    recorder = seed_recorder([nested.hosts, nested.guests], seed) if judged else None
-    both = _Both(plan, nested, hosts, guests, recorder)
+    every_us = int(plan.nested.requests_every_s * US_PER_S)
+    lab = NestedLab(plan.host_definition(), plan.nested_definition(), seed, every_us)
+    recorder = seed_recorder([lab.hosts, lab.nested], seed) if judged else None
+    both = _Both(plan, lab, hosts, nested, recorder)
     broken, healed = "", -1.0
     try:
-        nested.start()
-        sides = PartitionChecker(nested.hosts), PartitionChecker(nested.guests)
+        lab.start()
+        sides = PartitionChecker(lab.hosts), PartitionChecker(lab.nested)
         both.until(int(plan.hosts.minutes * 60 * US_PER_S))
         both.repair_all()
         for side in sides:
             side.stop()
-        repaired_at = nested.hosts.now
-        timeout_us = heal_limit_us(plan.hosts) + heal_limit_us(plan.guests)
-        while (problems := nested.problems()) and nested.hosts.now < repaired_at + timeout_us:
-            nested.run_until(nested.hosts.now + US_PER_S)
-        healed = (nested.hosts.now - repaired_at) / US_PER_S
+        repaired_at = lab.hosts.now
+        timeout_us = heal_limit_us(plan.hosts) + heal_limit_us(plan.nested)
+        while (problems := lab.problems()) and lab.hosts.now < repaired_at + timeout_us:
+            lab.run_until(lab.hosts.now + US_PER_S)
+        healed = (lab.hosts.now - repaired_at) / US_PER_S
         if problems:
             broken = f"seed {seed}: not healthy {timeout_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
     except InvariantViolation as error:
         broken = str(error)
     except Exception as error:  # noqa: BLE001  report a crashing core like any other failure
-        broken = f"seed {seed}, {nested.hosts.now / US_PER_S:.3f} s: a core failed: {where(error)}"
-    result = _verdict(nested, both, seed, broken, healed, time.perf_counter() - began)
+        broken = f"seed {seed}, {lab.hosts.now / US_PER_S:.3f} s: a core failed: {where(error)}"
+    result = _verdict(lab, both, seed, broken, healed, time.perf_counter() - began)
     if recorder is not None:
         result.verdict.compare_with(recorder)
     return result
 
 
-def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: float, wall_s: float) -> NestedVerdict:
-    hosts, guests = tuple(both.hosts.performed), tuple(both.guests.performed)
-    counts = {f"hosts: {name}": count for name, count in nested.hosts.checker.counts.items()}
-    counts |= {f"guests: {name}": count for name, count in nested.guests.checker.counts.items()}
-    counts |= nested.counts
-    counts["acknowledged"] = nested.hosts.clients.acknowledged_count + nested.guests.clients.acknowledged_count
-    facts = sorted([*nested.hosts.facts, *nested.guests.facts], key=lambda fact: fact.at)
-    performed = tuple(sorted((*hosts, *guests), key=lambda scheduled: scheduled.at_us))
+def _verdict(lab: NestedLab, both: _Both, seed: int, broken: str, healed: float, wall_s: float) -> NestedVerdict:
+    hosts, nested = tuple(both.hosts.performed), tuple(both.nested.performed)
+    counts = {f"hosts: {name}": count for name, count in lab.hosts.checker.counts.items()}
+    counts |= {f"guests: {name}": count for name, count in lab.nested.checker.counts.items()}
+    counts |= lab.counts
+    counts["acknowledged"] = lab.hosts.clients.acknowledged_count + lab.nested.clients.acknowledged_count
+    facts = sorted([*lab.hosts.facts, *lab.nested.facts], key=lambda fact: fact.at)
+    performed = tuple(sorted((*hosts, *nested), key=lambda scheduled: scheduled.at_us))
     faults = dict(Counter(scheduled.action.category for scheduled in performed))
     verdict = SeedVerdict(
         seed=seed,
         ok=not broken,
         broken=broken,
-        virtual_s=nested.hosts.now / US_PER_S,
+        virtual_s=lab.hosts.now / US_PER_S,
         wall_s=wall_s,
-        events=nested.hosts.events,
+        events=lab.hosts.events,
         healed_s=healed,
         counts=counts,
-        exemptions=dict(nested.hosts.excused + nested.guests.excused),
+        exemptions=dict(lab.hosts.excused + lab.nested.excused),
         faults=faults,
         facts=facts,
         performed=performed,
     )
-    return NestedVerdict(verdict, tuple(nested.hosts.facts), tuple(nested.guests.facts), hosts, guests)
+    return NestedVerdict(verdict, tuple(lab.hosts.facts), tuple(lab.nested.facts), hosts, nested)

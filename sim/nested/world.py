@@ -31,11 +31,11 @@ MARK: Final = b"saved "
 class NestedLab(VmListener):
     """A host cluster and a guest cluster. Each guest node runs in the VM that has the same name as the node."""
 
-    def __init__(self, hosts: ClusterDefinition, guests: ClusterDefinition, seed: int, append_every_us: int) -> None:
-        self._names = {node.name for node in guests.nodes}
+    def __init__(self, hosts: ClusterDefinition, nested: ClusterDefinition, seed: int, append_every_us: int) -> None:
+        self._names = {node.name for node in nested.nodes}
         assert self._names <= {group.name for group in hosts.groups}, "each guest node needs a VM of the same name"
         self.hosts = HostWorld(hosts, seed, self, append_every_us)
-        self.guests = NestedWorld(guests, seed, self.hosts, self.write, append_every_us)
+        self.nested = NestedWorld(nested, seed, self.hosts, self.write, append_every_us)
         self.counts = {"stale_nodes": 0, "refused saves": 0, "moved nodes": 0, "saves": 0}
         self._tickets = 0
         self._writing: dict[int, NestedNode] = {}
@@ -48,16 +48,16 @@ class NestedLab(VmListener):
 
     def start(self) -> None:
         self.hosts.start()
-        self.guests.start()
+        self.nested.start()
 
     def run_until(self, when: int) -> None:
-        self.guests.run_until(when)
+        self.nested.run_until(when)
 
     def problems(self) -> list[str]:
         """Return the liveness problems of both clusters, and any stale nodes that are still running."""
         found = [f"hosts: {problem}" for problem in self.hosts.checker.problems()]
-        found += [f"guests: {problem}" for problem in self.guests.checker.problems()]
-        found += [f"a stale copy of {stale.name} is still running" for stale in self.guests.stale_nodes if stale.alive]
+        found += [f"guests: {problem}" for problem in self.nested.checker.problems()]
+        found += [f"a stale copy of {stale.name} is still running" for stale in self.nested.stale_nodes if stale.alive]
         return found
 
     # VmListener hooks
@@ -67,14 +67,14 @@ class NestedLab(VmListener):
 
     def _node_in(self, sim: HostedVm) -> NestedNode | None:
         """Return the node, possibly a stale one, that runs in this VM instance."""
-        self.guests.now = self.hosts.now
-        node = self.guests.nodes[sim.group]
-        return next((instance for instance in (node, *self.guests.stale_nodes) if instance.vm is sim), None)
+        self.nested.now = self.hosts.now
+        node = self.nested.nodes[sim.group]
+        return next((instance for instance in (node, *self.nested.stale_nodes) if instance.vm is sim), None)
 
     def came_up(self, sim: HostedVm, effect: gio.VmOnline) -> None:
         """Start the node from its saved state if the VM booted, or let it continue if the VM resumed from memory."""
-        self.guests.now = self.hosts.now
-        node = self.guests.nodes[sim.group]
+        self.nested.now = self.hosts.now
+        node = self.nested.nodes[sim.group]
         self._booted_at[sim.group] = sim.core.sequence
         vm = node.vm
         elsewhere = vm is not None and vm.exists
@@ -84,7 +84,7 @@ class NestedLab(VmListener):
             return
         saved = self._on_disk(sim, node)
         if node.alive and elsewhere:
-            node = self.guests.take_over(node, saved)
+            node = self.nested.take_over(node, saved)
             self.counts["stale_nodes"] += 1
         elif node.alive:
             node.kill()  # the VM booted instead of resuming, so its saved memory is discarded
@@ -117,8 +117,8 @@ class NestedLab(VmListener):
     def _end(self, node: NestedNode) -> None:
         node.kill()
         node.vm = None
-        if node in self.guests.stale_nodes:
-            self.guests.stale_nodes.remove(node)
+        if node in self.nested.stale_nodes:
+            self.nested.stale_nodes.remove(node)
 
     def service_failed(self, sim: HostedVm) -> None:
         node = self._node_in(sim)
@@ -144,11 +144,11 @@ class NestedLab(VmListener):
         node = self._writing.pop(ticket, None)
         if node is None:
             return ticket < 0
-        self.guests.now = self.hosts.now
+        self.nested.now = self.hosts.now
         payload = MARK + b"%d" % -ticket
         self.hosts.checker.acknowledged(sim, sequence, payload)
         if node.stale and sequence > self._booted_at[node.name]:
-            raise self.guests.violation(
+            raise self.nested.violation(
                 f"a stale copy of {node.name} saved record {sequence}, "
                 f"after its VM had booted elsewhere with record {self._booted_at[node.name]}"
             )
@@ -163,7 +163,7 @@ class NestedLab(VmListener):
         node = self._writing.pop(ticket, None)
         if node is None:
             return ticket < 0
-        self.guests.now = self.hosts.now
+        self.nested.now = self.hosts.now
         self.counts["refused saves"] += 1
         if node.ticket == ticket and code not in ("moved", "stopping", "stopped"):
             node.kill()
@@ -184,4 +184,4 @@ class NestedLab(VmListener):
                     node.has_saved(save)
                     node.saved = before
                 return saved
-        return founded(self.guests.initial, node.node, images_written=True)
+        return founded(self.nested.initial, node.node, images_written=True)

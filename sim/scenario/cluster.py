@@ -157,48 +157,48 @@ class TwoClusters:
 
     healthy_within_s = 120
 
-    def __init__(self, hosts: ClusterDefinition, guests: ClusterDefinition, seed: int, every_us: int) -> None:
-        self._definition = guests
-        self._nested = NestedLab(hosts, guests, seed, every_us)
-        self.hosts = SimulatedCluster(self._nested.hosts, self._nested.run_until)
-        self.guests = SimulatedCluster(self._nested.guests, self._nested.run_until)
-        self.clusters = [self.hosts, self.guests]
+    def __init__(self, hosts: ClusterDefinition, nested: ClusterDefinition, seed: int, every_us: int) -> None:
+        self._definition = nested
+        self._lab = NestedLab(hosts, nested, seed, every_us)
+        self.hosts = SimulatedCluster(self._lab.hosts, self._lab.run_until)
+        self.nested = SimulatedCluster(self._lab.nested, self._lab.run_until)
+        self.clusters = [self.hosts, self.nested]
         self._partitioned = self.hosts
         self._asked = self.hosts
 
     def start(self) -> None:
-        self._nested.start()
-        PartitionChecker(self._nested.hosts)
-        PartitionChecker(self._nested.guests)
+        self._lab.start()
+        PartitionChecker(self._lab.hosts)
+        PartitionChecker(self._lab.nested)
 
     @property
     def now(self) -> int:
         """Microseconds since the lab started."""
-        return self._nested.hosts.now
+        return self._lab.hosts.now
 
     def run_until(self, when: int) -> None:
-        self._nested.run_until(when)
+        self._lab.run_until(when)
 
     def problems(self) -> list[str]:
         """Return both clusters' health problems. If there are none, return any found by the liveness checker."""
-        return self.hosts.problems() + self.guests.problems() or self._nested.problems()
+        return self.hosts.problems() + self.nested.problems() or self._lab.problems()
 
     def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
-        level = self.guests if fault is not None and targets_nested(fault, self._definition) else self.hosts
-        return level.injector.waits_for(fault) or self.guests.injector.waits_for(None)
+        level = self.nested if fault is not None and targets_nested(fault, self._definition) else self.hosts
+        return level.injector.waits_for(fault) or self.nested.injector.waits_for(None)
 
     def fault_state(self) -> object:
         """See `FaultInjector.fault_state`."""
-        return self.hosts.injector.fault_state(), self.guests.injector.fault_state()
+        return self.hosts.injector.fault_state(), self.nested.injector.fault_state()
 
     def inject(self, fault: Action, cluster: SimulatedCluster | None = None) -> Action:
         """Inject a fault and return it unchanged. An operation goes to `cluster`, if given. Raises NoSuchTarget."""
         if isinstance(fault, Submit):
-            self._asked = cluster or (self.guests if targets_nested(fault, self._definition) else self.hosts)
+            self._asked = cluster or (self.nested if targets_nested(fault, self._definition) else self.hosts)
             self._asked.injector.inject(fault)
             if self._asked is self.hosts:
-                self._nested.guests.disturbances.disturbed()
+                self._lab.nested.disturbances.disturbed()
             return fault
         try:
             parts = fault.parts(self.hosts.world.definition)
@@ -211,21 +211,21 @@ class TwoClusters:
     def _inject(self, fault: Fault) -> None:
         if isinstance(fault, KillProcess) and targets_nested(fault, self._definition):
             # Killing a guest node's process also ends its VM.
-            node = self.guests.injector.machine(fault.target)
+            node = self.nested.injector.machine(fault.target)
             if not node.alive:
                 return
             fault = BreakVm(node.name)
-        level = self.guests if targets_nested(fault, self._definition) else self.hosts
+        level = self.nested if targets_nested(fault, self._definition) else self.hosts
         if isinstance(fault, PartitionNodes):
             self._partitioned = level
         level.injector.inject(fault)
         if level is self.hosts:
-            self._nested.guests.disturbances.disturbed()
+            self._lab.nested.disturbances.disturbed()
             # Each simulated cluster has its own copy of the array and the brokers, which real clusters share.
             is_copied = isinstance(fault, ProcessFault) and fault.target_kind in (TargetKind.ARRAY, TargetKind.BUS)
             shared = fault if is_copied else shared_with(fault, self._definition)
             if shared is not None:
-                self.guests.injector.inject(shared)
+                self.nested.injector.inject(shared)
 
     @property
     def other_side(self) -> tuple[str, ...]:
@@ -238,11 +238,11 @@ class TwoClusters:
         return self._asked.injector.last_reply
 
     def observe(self, expect: Expectation | None = None) -> Observation:
-        return merge_observations(self.hosts.observe(expect), self.guests.observe(expect))
+        return merge_observations(self.hosts.observe(expect), self.nested.observe(expect))
 
     def facts(self) -> tuple[Fact, ...]:
         """Return the facts of both clusters in time order."""
-        return tuple(sorted([*self._nested.hosts.facts, *self._nested.guests.facts], key=lambda fact: fact.at))
+        return tuple(sorted([*self._lab.hosts.facts, *self._lab.nested.facts], key=lambda fact: fact.at))
 
 
 def simulated_lab(
@@ -254,13 +254,13 @@ def simulated_lab(
     record every `requests_every_s` virtual seconds. Ports, transports and host paths have no meaning in the simulator.
     Raises ValueError if the lab has more than one guest cluster.
     """
-    if len(lab.guests) > 1:
-        raise ValueError(f"the simulator runs at most one guest cluster, and {lab.name} has {len(lab.guests)}")
+    if len(lab.nested) > 1:
+        raise ValueError(f"the simulator runs at most one guest cluster, and {lab.name} has {len(lab.nested)}")
     hosts, every_us = lab.definition(cluster_id), int(requests_every_s * US_PER_S)
     built: OneCluster | TwoClusters
-    if lab.guests:
-        built = TwoClusters(hosts, lab.guests[0].definition(f"{cluster_id}-guests"), seed, every_us)
-        built.guests.world.lun_sizes = {lun.id: lun.blocks for lun in lab.guests[0].luns}
+    if lab.nested:
+        built = TwoClusters(hosts, lab.nested[0].definition(f"{cluster_id}-guests"), seed, every_us)
+        built.nested.world.lun_sizes = {lun.id: lun.blocks for lun in lab.nested[0].luns}
     else:
         built = OneCluster(hosts, seed, every_us)
     built.hosts.world.lun_sizes = {lun.id: lun.blocks for lun in lab.luns}

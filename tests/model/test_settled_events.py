@@ -36,7 +36,7 @@ def check(sent_s: int, error: str = "", took_s: int = 0) -> CheckResults:
 
 def lines(*items: RecordedFact | CheckResults, guest: bool = False) -> list[str]:
     """Return the lines for items from second 10 on, which arrive one by one in second 11. D1 was served on A."""
-    events = SettledEvents(CLUSTER, guest=guest)
+    events = SettledEvents(CLUSTER, is_nested=guest)
     events.add([*starts(1, 1), check(2), check(9)])
     events.settle(None, CLUSTER)
     found = []

@@ -28,7 +28,7 @@ def guest_node_does_not_wait_for_save(patch: Patch) -> None:
         if node.ticket:
             node.ticket = 0
             node.saved = saved
-            self.guests.checker.saved(node, save)
+            self.nested.checker.saved(node, save)
 
     patch.set(NestedLab, "write", write)
 

@@ -20,7 +20,7 @@ guest_roles = ["Orders"]
 
 
 def test_scenario_with_guests_round_trips() -> None:
-    nested = [scenario for scenario in map(read, ALL) if scenario.guests is not None]
+    nested = [scenario for scenario in map(read, ALL) if scenario.nested is not None]
     assert len(nested) >= 4, "four of the demos have a guest cluster"
     assert all(parse(scenario.name, format_scenario(scenario)) == scenario for scenario in nested)
 

@@ -83,7 +83,7 @@ def format_status(lab: Snapshot, width: int, *, guest: bool = False) -> str:
     """Render the status for a terminal of the given width."""
     console = Console(file=io.StringIO(), width=width, highlight=False)
     addresses = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
-    console.print(tables.status(lab, addresses, guest=guest))
+    console.print(tables.status(lab, addresses, is_nested=guest))
     file = console.file
     assert isinstance(file, io.StringIO)
     return file.getvalue()

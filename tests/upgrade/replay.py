@@ -53,7 +53,7 @@ def lun_file(lab: LabDir, lun: int) -> Path:
     return (lab.hosts or lab).data("array") / f"lun-{lun}.blocks"
 
 
-def guest_state(lab: LabDir, vm: str, checkpoint: str | None = None) -> SavedState:
+def nested_state(lab: LabDir, vm: str, checkpoint: str | None = None) -> SavedState:
     """Return the saved state on the disk of a guest node's VM. `lab` is that of the hosts."""
     definition = stored.cluster(lab)
     assert definition is not None
@@ -96,7 +96,7 @@ def replay(snapshot: RaftSnapshot | None, entries: Iterable[Entry], initial: Clu
 def databases(lab: LabDir) -> dict[str, DatabaseImage]:
     """Return the database of each node and disk witness, including those of guest clusters, by CLUSTER/NAME."""
     found = {}
-    for cluster in (lab, *lab.guests()):
+    for cluster in (lab, *lab.nested_dirs()):
         initial = stored.cluster(cluster)
         assert initial is not None
         for node in initial.nodes:
@@ -104,7 +104,7 @@ def databases(lab: LabDir) -> dict[str, DatabaseImage]:
                 with contextlib.closing(Store.open(lab.data(node.name), power_loss_safe=False)) as store:
                     state = store.load()
             else:
-                state = guest_state(lab, node.name)
+                state = nested_state(lab, node.name)
             found[f"{cluster.name}/{node.name}"] = replay(state.snapshot, state.entries, initial)
         if initial.witness_lun is not None:
             witness = read_witness(lun_file(cluster, initial.witness_lun).read_bytes())

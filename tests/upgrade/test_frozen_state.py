@@ -129,8 +129,8 @@ def test_disks_and_checkpoints_have_their_records(frozen: Frozen, exported: bool
 
 
 def test_guest_node_state_returns_from_a_checkpoint(frozen: Frozen) -> None:
-    earlier = replay.guest_state(frozen.lab("NEST"), "APP2", "Joined")
-    later = replay.guest_state(frozen.lab("NEST"), "APP2")
+    earlier = replay.nested_state(frozen.lab("NEST"), "APP2", "Joined")
+    later = replay.nested_state(frozen.lab("NEST"), "APP2")
     assert 0 < len(earlier.entries) < len(later.entries)
     assert later.entries[: len(earlier.entries)] == earlier.entries
 

@@ -28,35 +28,35 @@ heartbeats are missed; a faster restart would be detected early, by its new inca
 """
 
 
-def _lab(guests: int, time_scale: float) -> Lab:
-    hosts = make_lab(2, guests, time_scale, pending_timeout_ms=1_800_000)
-    guest = Lab(
+def _lab(nested: int, time_scale: float) -> Lab:
+    hosts = make_lab(2, nested, time_scale, pending_timeout_ms=1_800_000)
+    cluster = Lab(
         name="GUESTS",
-        nodes=tuple(LabNode(NodeId(n), f"G{n}", transports=(Transport.ISCSI,)) for n in range(1, guests + 1)),
+        nodes=tuple(LabNode(NodeId(n), f"G{n}", transports=(Transport.ISCSI,)) for n in range(1, nested + 1)),
         luns=(LabLun(LunId(10), 16 << 20), LabLun(LunId(11), 16 << 20)),
         vms=(LabVm(Role(ROLE, VirtualDisk(LunId(11)), vm=Vm(boot_delay_ms=0))),),
         witness_lun=LunId(10),
         properties=hosts.properties,
     )
-    homes = [NodeId(1 + node.id % 2) for node in guest.nodes]
+    homes = [NodeId(1 + node.id % 2) for node in cluster.nodes]
     vms = tuple(
         replace(vm, role=replace(vm.role, name=node.name, owner=home, possible=(home,), policy=SLOW_RESTART))
-        for vm, node, home in zip(hosts.vms, guest.nodes, homes, strict=True)
+        for vm, node, home in zip(hosts.vms, cluster.nodes, homes, strict=True)
     )
-    return replace(hosts, vms=vms, guests=(guest,))
+    return replace(hosts, vms=vms, nested=(cluster,))
 
 
 @entry(comparable=True)
 @option("--kills", 20, "Kills in each series.")
 @option("--time-scale", 0.1, "1 is the timing of Windows Server.")
 async def command(run: BenchRun, kills: int, time_scale: float) -> None:
-    for guests in (3, 2):
-        async with running(_lab(guests, time_scale), run.folder) as driver:
-            cluster = LocalNestedDriver(driver.directory.guest("GUESTS"))
+    for nested in (3, 2):
+        async with running(_lab(nested, time_scale), run.folder) as driver:
+            cluster = LocalNestedDriver(driver.directory.nested_dir("GUESTS"))
             async with Observer(cluster) as observer:
                 await healthy_status(observer)
                 async with Probe((await cluster.addresses()).vms, PROBE_S, write=False) as probe:
                     for _ in range(kills):
                         (role,) = (await healthy_status(observer)).groups
                         phases = await timed_kill(cluster, observer, probe, NodeId(role.owner))
-                        run.sample(f"{guests} guest nodes", **phases)
+                        run.sample(f"{nested} guest nodes", **phases)

@@ -41,7 +41,7 @@ from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.nested.drivers import nested_drivers
-from orchestrator.operate.nested.lab_health import for_guest_cluster, with_guests
+from orchestrator.operate.nested.lab_health import for_guest_cluster, with_nested
 from orchestrator.operate.vms.guest_power import reporting_power_cuts
 
 TIMED_FAULTS: Final = ("kill", "freeze")
@@ -85,13 +85,13 @@ def pause_after(snapshot: Snapshot, took_s: float) -> float:
 class LiveLab:
     """A monitored lab. `snapshot` is its latest snapshot, and `status` is that snapshot in JSON form.
 
-    `snapshot_us` is the time of the snapshot. `guests` are the lab's running guest clusters, by name. `retarget`
+    `snapshot_us` is the time of the snapshot. `nested` are the lab's running guest clusters, by name. `retarget`
     rewrites the `hvc` commands in a message so that they address this lab.
     """
 
     virtual = False
 
-    def __init__(self, observer: Observer, retarget: Callable[[str], str] = str, *, guest: bool = False) -> None:
+    def __init__(self, observer: Observer, retarget: Callable[[str], str] = str, *, is_nested: bool = False) -> None:
         self.observer = observer
         self.retarget = retarget
         self.driver = observer.driver
@@ -102,13 +102,13 @@ class LiveLab:
         self.snapshot: Snapshot | None = None
         self.status: json_models.Status | None = None
         self.snapshot_us = 0
-        self.guests: dict[str, LiveLab] = {}
+        self.nested: dict[str, LiveLab] = {}
         self.shutdowns: dict[str, tuple[int, asyncio.Task[None]]] = {}
         """By node, when a shutdown was scheduled (in microseconds since 1970), and its timer."""
         self._live = Playback(self._definition)
         self._lab_state: LabState | None = None
         self._feed = FactFeed(observer, self._enqueue)
-        self._events = SettledEvents(self._definition, guest=guest)
+        self._events = SettledEvents(self._definition, is_nested=is_nested)
         self._waiting: list[RecordedFact] = []
         self._arrived = asyncio.Event()
         self._unread_at_start: tuple[NodeId, ...] = ()
@@ -195,7 +195,7 @@ class LiveLab:
             for task in (*tasks, *self._probes):
                 task.cancel()
 
-    async def follow_guest(self, driver: Driver) -> None:
+    async def follow_nested(self, driver: Driver) -> None:
         """Monitor one of the lab's guest clusters whenever it is running, until cancelled."""
         name = driver.definition.name
         seen: Snapshot | None = None
@@ -205,7 +205,7 @@ class LiveLab:
 
         def changed() -> None:
             nonlocal seen
-            newest = self.guests[name].snapshot
+            newest = self.nested[name].snapshot
             if newest is not None and newest is not seen:
                 if seen is None or newest.unhealthy() != seen.unhealthy():
                     self._stale.set()  # the lab's health includes that of its guest clusters
@@ -215,12 +215,12 @@ class LiveLab:
         while True:
             with contextlib.suppress(Failure):  # the guest cluster is not running
                 async with Observer(driver) as observer:
-                    guest = self.guests[name] = LiveLab(observer, retarget, guest=True)
+                    nested = self.nested[name] = LiveLab(observer, retarget, is_nested=True)
                     try:
-                        with guest.listening(changed):
-                            await guest.follow()
+                        with nested.listening(changed):
+                            await nested.follow()
                     finally:
-                        del self.guests[name]
+                        del self.nested[name]
             await asyncio.sleep(RETRY_S)
 
     def event_list(self) -> EventList:
@@ -359,8 +359,10 @@ class LiveLab:
             seen, began = self._fact_count, time.monotonic()
             polled_us = _now_us()
             snapshot, addresses = await self.observer.snapshot(), await self.driver.addresses()
-            guests = [(guest.driver, guest.snapshot) for guest in self.guests.values() if guest.snapshot is not None]
-            snapshot = with_guests(snapshot, guests)
+            nested = [
+                (cluster.driver, cluster.snapshot) for cluster in self.nested.values() if cluster.snapshot is not None
+            ]
+            snapshot = with_nested(snapshot, nested)
             status = json_views.as_json(snapshot, addresses)
             self._show(snapshot, status)
             self._feed.add_missing_groups(snapshot, polled_us)
@@ -487,7 +489,7 @@ class LabMonitor:
             self.has_tried.set()
             try:
                 async with asyncio.TaskGroup() as group:
-                    tasks = [group.create_task(lab.follow_guest(driver)) for driver in nested_drivers(lab.driver)]
+                    tasks = [group.create_task(lab.follow_nested(driver)) for driver in nested_drivers(lab.driver)]
                     if isinstance(lab.driver, InContainer):
                         tasks.append(group.create_task(self._end_when_engine_returns()))
                     await lab.follow()

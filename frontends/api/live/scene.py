@@ -318,27 +318,27 @@ def copy_scene(scene: Scene) -> Scene:
     }
 
 
-def lab_wide_name(role: str, guest: Scene, clusters: Iterable[Scene]) -> str:
+def lab_wide_name(role: str, nested: Scene, clusters: Iterable[Scene]) -> str:
     """Return the name of a guest cluster's role, as CLUSTER/NAME if another cluster has a group of that name."""
-    own = guest["cluster"]["name"]
+    own = nested["cluster"]["name"]
     is_shared = any(role in other["groups"] for other in clusters if other["cluster"]["name"] != own)
     return f"{own}/{role}" if is_shared else role
 
 
-def nested(hosts: Scene, *guests: Scene) -> Scene:
+def with_nested(hosts: Scene, *nested: Scene) -> Scene:
     """Merge guest clusters into the scene of their hosts. A guest cluster's groups are owned by VMs."""
     scene = copy_scene(hosts)
-    for guest in guests:
-        for name in guest["nodes"]:
+    for inner in nested:
+        for name in inner["nodes"]:
             scene["groups"][name]["kind"] = GUEST_NODE
-        roles = {lab_wide_name(name, guest, (hosts, *guests)): role for name, role in guest["groups"].items()}
+        roles = {lab_wide_name(name, inner, (hosts, *nested)): role for name, role in inner["groups"].items()}
         for name, group in roles.items():
             vm = scene["groups"].get(group["owner"])
             served = vm is not None and vm["state"] == "Online"
             scene["groups"][name] = {**group, "state": group["state"] if served else "Offline"}
-        cluster = guest["cluster"]
+        cluster = inner["cluster"]
         uses = {str(group["luns"][0]): name for name, group in roles.items()}
         uses[str(cluster["witness_lun"])] = f"witness of {cluster['name']}"
-        for number in uses.keys() & guest["luns"].keys():
-            scene["luns"][number] = {**guest["luns"][number], "use": uses[number], "kind": "disk"}
+        for number in uses.keys() & inner["luns"].keys():
+            scene["luns"][number] = {**inner["luns"][number], "use": uses[number], "kind": "disk"}
     return scene

@@ -90,7 +90,7 @@ def _screen(
     from frontends.cli.terminal import tables
 
     return tables.status(
-        snapshot, addresses, show_all=show_all, guest=driver.hosts is not None, qualify=selector.qualify
+        snapshot, addresses, show_all=show_all, is_nested=driver.hosts is not None, qualify=selector.qualify
     )
 
 

@@ -82,7 +82,7 @@ def credentials(definition_file: Path, root: Path, secure: bool) -> None:
 
     record = project_record.load(definition_file.parent)
     container_credentials.issue(root, record, secure=secure)
-    container_configs.make_guest_folders(record)
+    container_configs.make_nested_folders(record)
 
 
 @compose.command()

@@ -344,9 +344,9 @@ async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
         snapshot = await with_unused_data(observer, await observer.snapshot(retry=True))
     addresses = await driver.addresses()
     lines = []
-    for guests in nested_drivers(driver):
-        roles = (await guests.addresses()).as_published()
-        lines += [f"{role} in {guests.definition.name}, serving http://{at}/" for role, at in roles.vms.items()]
+    for nested in nested_drivers(driver):
+        roles = (await nested.addresses()).as_published()
+        lines += [f"{role} in {nested.definition.name}, serving http://{at}/" for role, at in roles.vms.items()]
     for console in (await driver.published("console")).values():
         link = f"docker compose -p {project} exec console hvc console --link"
         lines.append(f"console at {console}; `{link}` prints the login link")

@@ -67,7 +67,7 @@ def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
         if vm.readiness is not None and vm.readiness.command:
             command = shlex.join(vm.readiness.command)
             found.append(HostAccess(f"the readiness probe of {vm.name}", "runs the command", command))
-    for cluster in (lab, *lab.guests):
+    for cluster in (lab, *lab.nested):
         found += _of_storage(cluster)
         for role in cluster.roles:
             for resource in role.resources:

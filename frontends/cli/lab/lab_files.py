@@ -286,7 +286,7 @@ def _lab_json(lab: Lab, requests: Iterable[TrustRequest]) -> dict[str, object]:
         "nodes": [node.name for node in lab.nodes],
         "vms": [vm.name for vm in lab.vms],
         "roles": [role.name for role in lab.roles],
-        "guest_clusters": [guest.name for guest in lab.guests],
+        "guest_clusters": [nested.name for nested in lab.nested],
         "quorum": None if lab.bare else {"votes": votes, "needed": majority(votes)},
         "notes": [*_notes(lab), *guest_clusters.warnings(lab)],
         "trust": [
@@ -434,10 +434,10 @@ def print_guest_clusters(lab: Lab, options: str = "") -> None:
     """Print the lab's guest clusters, with warnings about failures that they would not survive."""
     from model.lab import guest_clusters
 
-    for guest in lab.guests:
-        nodes = ", ".join(node.name for node in guest.nodes)
-        roles = count(len(guest.vms) + len(guest.roles), "role")
-        click.echo(f"  guest cluster {guest.name} of {nodes}, {roles}: hvc status --lab {guest.name}{options}")
+    for nested in lab.nested:
+        nodes = ", ".join(node.name for node in nested.nodes)
+        roles = count(len(nested.vms) + len(nested.roles), "role")
+        click.echo(f"  guest cluster {nested.name} of {nodes}, {roles}: hvc status --lab {nested.name}{options}")
     for text in guest_clusters.warnings(lab):
         click.echo(f"  note: {text}")
 

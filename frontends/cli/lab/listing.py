@@ -68,27 +68,27 @@ def labs(state: Path | None, local: bool, as_json: bool) -> None:
         return
     for lab in found:
         click.echo(f"{lab.name:<16} {lab.summary()}")
-        for guest in lab.guest_clusters:
-            click.echo(f"  {guest:<14} guest cluster in VMs of {lab.name}")
+        for nested in lab.guest_clusters:
+            click.echo(f"  {nested:<14} guest cluster in VMs of {lab.name}")
 
 
 def _local_lab(directory: LabDir) -> ListedLab:
     name, path = directory.name, str(directory.path)
-    guests = tuple(guest.name for guest in directory.guests())
+    nested = tuple(cluster.name for cluster in directory.nested_dirs())
     try:
         stored.check_format(directory)
         runtime = directory.load()
     except Unreadable:
-        return ListedLab(name, "unknown", guests, directory=path)
+        return ListedLab(name, "unknown", nested, directory=path)
     owner = owner_of(directory)
     file = None if owner is None else owner.path
     if runtime is None:
-        return ListedLab(name, "stopped", guests, running=0, file=file, directory=path)
+        return ListedLab(name, "stopped", nested, running=0, file=file, directory=path)
     alive = sum(process_state(process, runtime.boot) is not ProcessState.DEAD for process in runtime.processes)
     return ListedLab(
         name,
         "running" if alive else "stopped",
-        guests,
+        nested,
         running=alive,
         processes=len(runtime.processes),
         file=file or "",

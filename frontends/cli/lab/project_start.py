@@ -123,7 +123,7 @@ def _prepare_services(lab: Lab, record: ProjectRecord, root: Path | None) -> Non
         container_credentials.issue(root, record, secure=lab.secure)
     if lab.witness_directory is not None:
         launcher.make_share(lab.witness_directory, record.cluster.id)
-    container_configs.make_guest_folders(record)
+    container_configs.make_nested_folders(record)
 
 
 def create_project(file: ComposeFile, definition: Path, root: Path | None) -> ProjectRecord:

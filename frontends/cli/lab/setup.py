@@ -546,12 +546,12 @@ def _print_summary(
     elif cluster.record.name:
         hosts = f"cluster {cluster.name} with {count(len(lab.nodes) - len(snapshot.outside()), 'node')}"
     click.echo(f"{lab.name} is up: {hosts}, {online}.")
-    guests = {node.name for guest in lab.guests for node in guest.nodes}
+    nested = {node.name for inner in lab.nested for node in inner.nodes}
     addresses = addresses.for_users(snapshot.definition)
     for vm in vms[:8]:
         group, address = snapshot.group(vm), addresses.of(vm)
         owner = snapshot.node_name(group.owner) if group is not None else "-"
-        serving = ", a guest node" if vm in guests else f", serving http://{address}/" if address else ""
+        serving = ", a guest node" if vm in nested else f", serving http://{address}/" if address else ""
         if guest_ports := addresses.ports_of(vm):
             serving = f", at {describe_address(address, guest_ports)}"
         click.echo(f"  {vm} on {owner}{serving}")

@@ -180,7 +180,7 @@ def _with_lab_file(plan: Plan, file: Path | None, options: list[str]) -> Plan:
         if name not in ("minutes", "fault_every") and context.get_parameter_source(name) is not ParameterSource.DEFAULT:
             raise click.UsageError(f"--{name.replace('_', '-')} cannot be combined with a lab file; remove one of them")
     lab = read_lab(file)  # the simulator runs none of its commands
-    if lab.guests:
+    if lab.nested:
         raise click.UsageError(f"{file} has a guest cluster; remove it, or use --nested for generated guest clusters")
     print_not_emulated(lab)
     return plan.with_lab(lab)

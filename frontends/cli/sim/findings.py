@@ -85,7 +85,7 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
 def _nested_timeline(verdict: NestedVerdict) -> Iterator[str]:
     """Merge the host and guest histories by time, indenting the guest cluster's entries."""
     entries = [*_timeline_entries("hosts", "HyperV-", verdict.host_schedule, verdict.host_facts)]
-    entries += _timeline_entries("    guests", "    G", verdict.guest_schedule, verdict.guest_facts)
+    entries += _timeline_entries("    guests", "    G", verdict.nested_schedule, verdict.nested_facts)
     for at, _, text in sorted(entries, key=lambda line: line[:2]):
         yield f"{at / US_PER_S:11.6f} s {text}"
     result = verdict.verdict
@@ -107,7 +107,7 @@ def print_nested_seed(assignment: Campaign, as_json: bool) -> int:
     plan = random_nested(assignment.first, assignment.plan.minutes)
     found = run_nested(plan, assignment.first, judged=True)
     if as_json:
-        for level, facts in (("hosts", found.host_facts), ("guests", found.guest_facts)):
+        for level, facts in (("hosts", found.host_facts), ("guests", found.nested_facts)):
             for fact in facts:
                 about = {"node": fact.node, "kind": fact.kind.name, "reason": fact.reason, "about": dict(fact.about)}
                 print(json.dumps({"level": level, "at_s": fact.at / US_PER_S, **about}))

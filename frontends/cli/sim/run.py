@@ -79,7 +79,7 @@ def command(
         raise click.UsageError("--console takes one file and one seed, and cannot be combined with --json")
     lab = read_lab(lab_file) if lab_file else None  # the simulator runs none of its commands
     scenarios = [read_scenario(file, lab) for file in files]
-    if console and scenarios[0].guests is not None:
+    if console and scenarios[0].nested is not None:
         raise click.UsageError("--console does not support guest clusters; use --facts instead")
     outcomes: set[JunitOutcome] = set()
     with junit_report(junit, "hvc sim run") as cases:

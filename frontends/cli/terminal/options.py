@@ -141,7 +141,7 @@ class LabSelector:
 
         known = labs(self.home())
         if self.lab is not None:
-            return _named(self.lab, [*known, *(guest for hosts in known for guest in hosts.guests())], stopped)
+            return _named(self.lab, [*known, *(nested for hosts in known for nested in hosts.nested_dirs())], stopped)
         here = selectable(known, Path(), None if self.state else project_folder())
         running = [directory for directory in here if directory.is_started]
         candidates = [directory for directory in running if _alive(directory)] or running or (here if stopped else [])

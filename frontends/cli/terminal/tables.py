@@ -57,14 +57,14 @@ def status(
     addresses: Addresses,
     *,
     show_all: bool = False,
-    guest: bool = False,
+    is_nested: bool = False,
     qualify: Callable[[str], str] = str,
 ) -> RenderableType:
-    """Return the full status screen. Set `guest` for a guest cluster, whose groups are roles rather than VMs.
+    """Return the full status screen. Set `is_nested` for a guest cluster, whose groups are roles rather than VMs.
 
     `qualify` adds the options that select this lab to the commands in a remedy.
     """
-    noun = "roles" if guest or any(group.resources for group in snapshot.definition.groups) else "VMs"
+    noun = "roles" if is_nested or any(group.resources for group in snapshot.definition.groups) else "VMs"
     limit = None if show_all else MAX_ROWS
     sections: tuple[Sequence[RenderableType], ...] = (
         [_verdict(snapshot, noun, qualify), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
@@ -75,7 +75,7 @@ def status(
         _quorum(snapshot),
         [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
         _groups(snapshot, addresses, limit),
-        *(_guest_cluster(guests, limit) for guests in snapshot.guests),
+        *(_guest_cluster(nested, limit) for nested in snapshot.nested),
         _floating_addresses(addresses.as_published()),
         _warnings(snapshot, limit),
         _luns(snapshot, limit),
@@ -101,20 +101,20 @@ def _verdict(snapshot: Snapshot, noun: str, qualify: Callable[[str], str]) -> Te
     return text
 
 
-def _guest_cluster(guests: Snapshot, limit: int | None) -> list[RenderableType]:
-    title = Text.assemble("Guest cluster ", _verdict(guests, "roles", str), style="bold")
+def _guest_cluster(nested: Snapshot, limit: int | None) -> list[RenderableType]:
+    title = Text.assemble("Guest cluster ", _verdict(nested, "roles", str), style="bold")
     table = _table("Role", "State", "Owner")
-    for role in guests.definition.groups[:limit]:
-        row = guests.group(role.name)
+    for role in nested.definition.groups[:limit]:
+        row = nested.group(role.name)
         if row is None:
             table.add_row(Text(role.name), _coloured("UNKNOWN"), "-")
         else:
-            owner = guests.node_name(row.owner) if row.owner else "-"
-            state = _coloured(group_state(guests, row))
-            if role.name in guests.client_errors:
+            owner = nested.node_name(row.owner) if row.owner else "-"
+            state = _coloured(group_state(nested, row))
+            if role.name in nested.client_errors:
                 state.append(" (not served)", "red")
             table.add_row(Text(role.name), state, owner)
-    hidden = len(guests.definition.groups) - table.row_count
+    hidden = len(nested.definition.groups) - table.row_count
     return [title, table, *_more(hidden, "hvc status --all")] if table.row_count else [title]
 
 

@@ -287,8 +287,8 @@ def losses(outcomes: tuple[FaultOutcome, ...]) -> str:
     heads = ("Fault", "Downtime", "Data lost", "Host cluster", "Guest cluster")
     rows = ""
     for row in outcomes:
-        guests = "none" if row.guests == NO_CLUSTER else row.guests
-        cells = (row.downtime, row.lost or "not known yet", row.hosts, guests)
+        nested = "none" if row.nested == NO_CLUSTER else row.nested
+        cells = (row.downtime, row.lost or "not known yet", row.hosts, nested)
         rest = "".join(
             f"<td data-head='{head}'>{html.escape(cell)}</td>" for head, cell in zip(heads[1:], cells, strict=True)
         )

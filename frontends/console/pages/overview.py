@@ -186,7 +186,7 @@ def _without_quorum(lab: LiveLab) -> str:
 def latest_failover(lab: LiveLab) -> tuple[str, float]:
     """Return the VM or role that most recently recovered from a failover, or "", and the seconds it was down."""
     ended = [(0, "", 0)]
-    for level in (lab, *lab.guests.values()):
+    for level in (lab, *lab.nested.values()):
         outages = level.fact_log.outages
         name, at_us = outages.latest_failover or ("", 0)
         if name and at_us >= level.complete_since_us and (outage := outages.rows[name].outage_at(at_us)) is not None:

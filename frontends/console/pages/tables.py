@@ -48,7 +48,7 @@ def event_rows(lab: LiveLab) -> list[Row]:
             "ID": event.fact.event_id or "",
             "Message": event.text,
             "Reported by": event.source,
-            "Cluster": event.definition.name if lab.guests else "",
+            "Cluster": event.definition.name if lab.nested else "",
         }
         found.append(rows.row("event", event.name, event.level, values))
     return found

@@ -309,9 +309,9 @@ def _cluster_links(lab: LiveLab, shown: Viewable) -> str:
     links = [
         f'<a href="/timeline?{urlencode({"cluster": name})}"{" aria-current=true" * (cluster is shown)}>'
         f"{'Guest' if name else 'Host'} cluster {escape(cluster.definition.name)}</a>"
-        for name, cluster in {"": lab, **lab.guests}.items()
+        for name, cluster in {"": lab, **lab.nested}.items()
     ]
-    return "".join(links) if lab.guests else ""
+    return "".join(links) if lab.nested else ""
 
 
 def _follow_lab(source: ViewSource[Viewable], cluster: str, vm: str) -> None:
@@ -323,7 +323,7 @@ def _follow_lab(source: ViewSource[Viewable], cluster: str, vm: str) -> None:
     def changed(lab: Viewable) -> None:
         nonlocal current
         if isinstance(lab, LiveLab):
-            hosts, lab = lab, lab.guests.get(cluster, lab)
+            hosts, lab = lab, lab.nested.get(cluster, lab)
             links.set_content(_cluster_links(hosts, lab))
         if current is not None and current[0] is lab.fact_log:  # it is replaced when VMs are added or removed
             current[1].update()

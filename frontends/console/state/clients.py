@@ -120,7 +120,7 @@ class LiveClients:
         async with asyncio.TaskGroup() as tasks:
             sender = tasks.create_task(self._take_turns(tasks))
             while self._monitor.lab is lab and time.monotonic() - self._shown_s < IDLE_S:
-                levels |= lab.guests  # a guest cluster that has stopped keeps its clients
+                levels |= lab.nested  # a guest cluster that has stopped keeps its clients
                 for cluster, level in levels.items():
                     with contextlib.suppress(Failure):  # the clients keep their addresses, as real ones would
                         self._locate(cluster, level, await level.driver.addresses())

@@ -482,22 +482,22 @@ async def repair_all(lab: LiveLab) -> OperationResult:
     healed = [name for name, result in zip(nodes, results, strict=True) if result.changed]
     if healed:
         done.append(f"the links of {name_list(healed)} are healed")
-    for guest in lab.guests.values():
-        for repairs in await asyncio.gather(*(_repair_guest_node(guest, name) for name in guest.scene["nodes"])):
+    for nested in lab.nested.values():
+        for repairs in await asyncio.gather(*(_repair_guest_node(nested, name) for name in nested.scene["nodes"])):
             done += repairs
     return (
         OperationResult("; ".join(done)) if done else nothing_changed("no process was stopped, and no link had a fault")
     )
 
 
-async def _repair_guest_node(guest: LiveLab, name: str) -> list[str]:
+async def _repair_guest_node(nested: LiveLab, name: str) -> list[str]:
     """Thaw and heal a guest node, and describe each change. It is no error if the hosts are restarting its VM."""
     done = []
     try:
-        if guest.scene["nodes"][name]["process"] == "frozen":
-            await _named(guest, "Thaw", "thaw", name).run()
+        if nested.scene["nodes"][name]["process"] == "frozen":
+            await _named(nested, "Thaw", "thaw", name).run()
             done.append(f"guest node {name} is thawed")
-        if (await _named(guest, "Heal", "heal", name).run()).changed:
+        if (await _named(nested, "Heal", "heal", name).run()).changed:
             done.append(f"guest node {name} is healed")
     except Failure:
         done.append(f"guest node {name} was skipped because it is not responding")

@@ -10,7 +10,7 @@ from model.history.events import ClusterEvent, EventList
 
 
 def _lists(lab: LiveLab) -> list[EventList]:
-    return [cluster.event_list() for cluster in (lab, *lab.guests.values())]
+    return [cluster.event_list() for cluster in (lab, *lab.nested.values())]
 
 
 def newest_events(lab: LiveLab) -> Iterator[ClusterEvent]:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
-from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, lab_wide_name, nested
+from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, lab_wide_name, with_nested
 from model.cluster.networks import NETWORK_PREFIX
 from model.formats.counts import count
 from model.history.brief import process_title
@@ -39,27 +39,27 @@ _TONES: Final = {
 
 def whole_scene(lab: LiveLab) -> Scene:
     """Return the scene of a lab together with its guest clusters."""
-    if not lab.guests:
+    if not lab.nested:
         return lab.scene
-    guest_scenes = [guest.scene for guest in lab.guests.values()]
-    return nested(lab.scene, *guest_scenes)
+    nested_scenes = [nested.scene for nested in lab.nested.values()]
+    return with_nested(lab.scene, *nested_scenes)
 
 
 def shown_name(lab: LiveLab, level: LiveLab, group: str) -> str:
     """Return the name that a group of the cluster `level` has in the `whole_scene`."""
     if level is lab:
         return group
-    return lab_wide_name(group, level.scene, [other.scene for other in (lab, *lab.guests.values())])
+    return lab_wide_name(group, level.scene, [other.scene for other in (lab, *lab.nested.values())])
 
 
 def locate(lab: LiveLab, kind: str, name: str) -> tuple[LiveLab, str]:
     """Return the cluster that manages an item, which may be a guest cluster, and the item's name there."""
     own_name = name.rpartition("/")[2]
-    for guest in lab.guests.values():
-        if kind == "node" and name in guest.scene["nodes"]:
-            return guest, name
-        if kind == "group" and own_name in guest.scene["groups"] and shown_name(lab, guest, own_name) == name:
-            return guest, own_name
+    for nested in lab.nested.values():
+        if kind == "node" and name in nested.scene["nodes"]:
+            return nested, name
+        if kind == "group" and own_name in nested.scene["groups"] and shown_name(lab, nested, own_name) == name:
+            return nested, own_name
     return lab, name
 
 
@@ -80,7 +80,7 @@ class LastMove(NamedTuple):
 def last_moves(lab: LiveLab) -> dict[str, LastMove]:
     """Return the latest change of owner of each VM and role, if the facts that are kept show one."""
     moves = {}
-    for level in (lab, *lab.guests.values()):
+    for level in (lab, *lab.nested.values()):
         for name, row in level.fact_log.outages.rows.items():
             placed = (bar for bar in reversed(row.bars) if bar.state.host)
             for later, earlier in itertools.pairwise(placed):
@@ -124,8 +124,8 @@ def all_items(scene: Scene) -> list[tuple[str, str]]:
 def lab_items(lab: LiveLab) -> list[tuple[str, str]]:
     """Return every item of a lab and its guest clusters. A guest node occurs twice: as a VM and as a node."""
     items = all_items(whole_scene(lab))
-    for guest in lab.guests.values():
-        items += [("node", name) for name in guest.scene["nodes"]]
+    for nested in lab.nested.values():
+        items += [("node", name) for name in nested.scene["nodes"]]
     return items
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from frontends.api.live.monitor import LiveLab
-from frontends.api.live.scene import Scene, nested
+from frontends.api.live.scene import Scene, with_nested
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, unexpected
 from model.history.brief import with_node_names
@@ -150,7 +150,7 @@ class Lesson:
     @property
     def scene(self) -> Scene | None:
         """The scene of the lab, including any guest cluster; None while the lab is not running."""
-        return nested(*(lab.scene for lab in self._levels)) if self._levels else None
+        return with_nested(*(lab.scene for lab in self._levels)) if self._levels else None
 
     @property
     def hosts(self) -> LiveLab | None:
@@ -208,7 +208,7 @@ class Lesson:
     @contextlib.asynccontextmanager
     async def _monitored(self, stage: Stage) -> AsyncIterator[None]:
         """Monitor the host cluster and any guest cluster, for the diagram."""
-        levels = [stage.hosts] if stage.guests is None else [stage.hosts, stage.guests]
+        levels = [stage.hosts] if stage.nested is None else [stage.hosts, stage.nested]
         self._levels = tuple(LiveLab(level) for level in levels)
         tasks = [asyncio.create_task(lab.follow(), name=f"follow {lab.definition.name}") for lab in self._levels]
         try:

@@ -63,13 +63,13 @@ def notices(lab: LiveLab) -> list[Notice]:
     rest = [problem for problem in health.problems(state) if problem.subject not in explained]
     if rest and health.verdict(state) is not health.Health.DOWN:
         found.append(_other_problems(lab, rest))
-    for guest in lab.guests.values():
-        if guest.lab_state is None:
+    for nested in lab.nested.values():
+        if nested.lab_state is None:
             continue
-        problems = [problem.text for problem in health.problems(guest.lab_state)]
+        problems = [problem.text for problem in health.problems(nested.lab_state)]
         if problems:
-            headline = f"Guest cluster {guest.definition.name} is not healthy:"
-            text = guest.retarget(health.summarize(problems, MAX_NAMES))
+            headline = f"Guest cluster {nested.definition.name} is not healthy:"
+            text = nested.retarget(health.summarize(problems, MAX_NAMES))
             found.append(Notice("wait", headline, f"{text}."))
     if lab.fact_log.unread:
         found.append(Notice("plain", "The history is incomplete.", unread_warning(lab.fact_log)))
@@ -98,7 +98,7 @@ def _explained_subjects(lab: LiveLab, state: health.LabState) -> set[str]:
     subjects.update(name for name, group in scene["groups"].items() if group["owner"] in troubled_nodes)
     subjects.update(name for name, space in state.cluster.spaces().items() if space.full)
     subjects.update(volume.name for volume in _down_volumes(lab))
-    subjects.update(problem.subject for problem in state.guest_problems)
+    subjects.update(problem.subject for problem in state.nested_problems)
     for notice in _volumes(lab):
         if notice.tone == "bad":
             subjects.update(_vms_on(lab, notice.item))

@@ -46,13 +46,13 @@ def group_rows(lab: LiveLab) -> list[Row]:
     """Return a row for each VM and role, including the roles of guest clusters."""
     scene = whole_scene(lab)
     types: dict[str, str] = {}
-    for guest in lab.guests.values():
-        types |= dict.fromkeys(guest.scene["nodes"], f"VM, node of {guest.definition.name}")
-        types |= {shown_name(lab, guest, role): f"Role of {guest.definition.name}" for role in guest.scene["groups"]}
+    for nested in lab.nested.values():
+        types |= dict.fromkeys(nested.scene["nodes"], f"VM, node of {nested.definition.name}")
+        types |= {shown_name(lab, nested, role): f"Role of {nested.definition.name}" for role in nested.scene["groups"]}
     addresses: dict[str, str] = {}
     priorities: dict[str, Priority] = {}
     moves = last_moves(lab)
-    for level in (lab, *lab.guests.values()):
+    for level in (lab, *lab.nested.values()):
         for view in () if level.snapshot is None else level.snapshot.groups:
             if view.clustered:
                 priorities[shown_name(lab, level, view.name)] = view.policy.priority
@@ -132,8 +132,8 @@ def _disk_name(scene: Scene, number: int) -> str:
 
 def node_rows(lab: LiveLab) -> list[Row]:
     """Return a row for each host, then for each node of a guest cluster. Only a lab with guests names the clusters."""
-    levels = (lab, *lab.guests.values())
-    return [row for level in levels for row in _node_rows(level, level.definition.name if lab.guests else "")]
+    levels = (lab, *lab.nested.values())
+    return [row for level in levels for row in _node_rows(level, level.definition.name if lab.nested else "")]
 
 
 def _node_rows(lab: LiveLab, cluster: str) -> list[Row]:
@@ -167,9 +167,9 @@ def lun_rows(lab: LiveLab) -> list[Row]:
     scene = whole_scene(lab)
     reported = {str(lun["lun"]): lun for lun in (lab.status or {"luns": None})["luns"] or ()}
     types = {"volume": "Shared volume", "witness": "Disk witness", "disk": "Disk"}
-    scenes = [level.scene for level in (lab, *lab.guests.values())]
+    scenes = [level.scene for level in (lab, *lab.nested.values())]
     stopped = {name for scene in scenes for name, node in scene["nodes"].items() if node["process"] in STOPPED}
-    guest_witnesses = {str(scene["cluster"]["witness_lun"]) for scene in scenes[1:]}
+    nested_witnesses = {str(scene["cluster"]["witness_lun"]) for scene in scenes[1:]}
     found = []
     for number, lun in scene["luns"].items():
         known = reported.get(number)
@@ -183,7 +183,7 @@ def lun_rows(lab: LiveLab) -> list[Row]:
         values: Row = {
             "Name": title("lun", number),
             "Used by": lun["use"],
-            "Type": types["witness" if number in guest_witnesses else lun["kind"]],
+            "Type": types["witness" if number in nested_witnesses else lun["kind"]],
             "Size": describe_size(lun["size"]) if lun["size"] else "",
             "Size" + ORDER: lun["size"],
             "Holder": (known and known["holder"]) or "",

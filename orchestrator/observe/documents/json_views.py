@@ -77,7 +77,7 @@ def cluster_summary(snapshot: Snapshot, addresses: Addresses) -> models.ClusterS
     }
 
 
-def as_json(snapshot: Snapshot, addresses: Addresses, guests: Sequence[models.ClusterSummary] = ()) -> models.Status:
+def as_json(snapshot: Snapshot, addresses: Addresses, nested: Sequence[models.ClusterSummary] = ()) -> models.Status:
     """Return the document of `hvc status --json`."""
     return {
         **cluster_summary(snapshot, addresses),
@@ -111,7 +111,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses, guests: Sequence[models.Cl
         ],
         "separated_guests": [list(pair) for pair in separated_guests(snapshot.link_faults)],
         "attack": attack_status(snapshot),
-        "guest_clusters": list(guests),
+        "guest_clusters": list(nested),
     }
 
 
@@ -406,8 +406,8 @@ def machine(snapshot: Snapshot, initiator: str) -> str:
     definition = snapshot.definition
     names = [node.name for node in definition.nodes] + [group.name for group in definition.groups]
     known = next((name for name in names if initiator_name(name) == initiator), None)
-    guest = next((group.name for group in definition.groups if guest_initiator(group.name) == initiator), None)
-    return known or guest or initiator.removeprefix(initiator_name(""))
+    nested = next((group.name for group in definition.groups if guest_initiator(group.name) == initiator), None)
+    return known or nested or initiator.removeprefix(initiator_name(""))
 
 
 def link_faults(snapshot: Snapshot, node: NodeId) -> list[models.InjectedLinkFault]:

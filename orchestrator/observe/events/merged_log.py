@@ -37,7 +37,7 @@ class MergedLog:
         self._facts: list[tuple[RecordedFact, ClusterDefinition]] = []
         self._events: dict[Observer, SettledEvents] = {}
         for cluster in clusters if events else ():
-            self._events[cluster] = SettledEvents(cluster.driver.definition, guest=cluster is not clusters[0])
+            self._events[cluster] = SettledEvents(cluster.driver.definition, is_nested=cluster is not clusters[0])
         self._redefined = {cluster: asyncio.Event() for cluster in clusters}
         self._is_following = False
         self._feeds: list[FactFeed] = []

@@ -101,7 +101,7 @@ class AttackClaim:
             return
         await self._renew()  # raises if the changes now belong to another run
         for cluster in (self._driver, *nested_drivers(self._driver)):
-            changes = [change for change in self._record.changes if change.guests == guests_name(cluster)]
+            changes = [change for change in self._record.changes if change.nested == nested_name(cluster)]
             async with Observer(cluster) as observer:
                 for change in sorted(changes, key=_turn):
                     progress(f"undoing: {change}")
@@ -136,7 +136,7 @@ class AttackClaim:
             self._record = edited
 
 
-def guests_name(cluster: Driver) -> str:
+def nested_name(cluster: Driver) -> str:
     """Return the value of `AttackChange.guests` for a cluster."""
     return "" if cluster.hosts is None else cluster.initial_definition.name
 

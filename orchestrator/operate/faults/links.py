@@ -68,8 +68,8 @@ def bypass_warnings(driver: Driver, fault: CutLinks | DegradeLinks) -> tuple[str
     if not any(rule.kind is LinkKind.NETWORK for rule in selected):
         return ()
     bypassing = [group.name for group in driver.definition.groups if group.resources]
-    for guests in nested_drivers(driver):
-        bypassing += [node.name for node in guests.definition.nodes]
+    for nested in nested_drivers(driver):
+        bypassing += [node.name for node in nested.definition.nodes]
     if not bypassing:
         return ()
     return (f"faults of a VM network are not emulated for the traffic of roles and guest nodes: {listed(bypassing)}",)

@@ -29,23 +29,23 @@ async def require_quorum_without(hosts: Observer, vm: str) -> None:
     """
     driver = nested_driver_of(hosts.driver, vm)
     if driver is not None:
-        async with Observer(driver) as guests:
-            await _require_quorum(guests, vm)
+        async with Observer(driver) as nested:
+            await _require_quorum(nested, vm)
 
 
-async def _require_quorum(guests: Observer, vm: str) -> None:
-    lab = guests.driver.definition.name
-    others = [node.name for node in guests.driver.definition.nodes if node.name != vm]
-    nodes = [member for member in await guests.driver.members() if member.role is ProcessRole.NODE]
+async def _require_quorum(nested: Observer, vm: str) -> None:
+    lab = nested.driver.definition.name
+    others = [node.name for node in nested.driver.definition.nodes if node.name != vm]
+    nodes = [member for member in await nested.driver.members() if member.role is ProcessRole.NODE]
     text = f"replacing the disk of {vm} would destroy the guest cluster {lab}"
-    online = " and ".join(f"`hvc online {node.name}`" for node in guests.driver.definition.nodes)
+    online = " and ".join(f"`hvc online {node.name}`" for node in nested.driver.definition.nodes)
     remedy = f"start the nodes that can still boot ({online}), then restore one node at a time"
     if not others:
         raise Failure(Exit.REFUSED, f"{text}: it has no other node", "start over with a new lab (`hvc up --fresh`)")
     if not any(node.state is ProcessState.RUNNING for node in nodes if node.name in others):
         raise Failure(Exit.REFUSED, f"{text}: none of its other nodes is running", remedy)
     try:
-        await guests.until(lambda snapshot: has_quorum_without(snapshot, vm), "quorum", REJOIN_S)
+        await nested.until(lambda snapshot: has_quorum_without(snapshot, vm), "quorum", REJOIN_S)
     except Failure:
         raise Failure(Exit.REFUSED, f"{text}: the other nodes have no quorum without it", remedy) from None
 

@@ -349,15 +349,15 @@ async def _state_at(address: Address | None) -> ProcessState:
 def nested_drivers(driver: Driver) -> list[LocalNestedDriver | ContainerNestedDriver]:
     """Return the drivers of a running lab's guest clusters. Raises Failure."""
     if isinstance(driver, Local):
-        return [LocalNestedDriver(directory) for directory in driver.directory.guests() if directory.is_started]
+        return [LocalNestedDriver(directory) for directory in driver.directory.nested_dirs() if directory.is_started]
     if isinstance(driver, Compose | InContainer):
-        return [ContainerNestedDriver(driver, definition) for definition in driver.record.guests]
+        return [ContainerNestedDriver(driver, definition) for definition in driver.record.nested]
     return []
 
 
 def nested_driver_of(driver: Driver, vm: str) -> Driver | None:
     """Return the guest cluster that a VM is a node of, if any. Raises Failure."""
-    for guests in nested_drivers(driver):
-        if any(node.name.lower() == vm.lower() for node in guests.initial_definition.nodes):
-            return guests
+    for nested in nested_drivers(driver):
+        if any(node.name.lower() == vm.lower() for node in nested.initial_definition.nodes):
+            return nested
     return None

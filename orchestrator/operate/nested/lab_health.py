@@ -30,23 +30,23 @@ MAX_REASONS: Final = 3
 async def lab_snapshot(observer: Observer) -> Snapshot:
     """Return `observer.snapshot()` with the problems of the lab's guest clusters. Raises Failure."""
     drivers = guest_clusters(observer.driver)
-    hosts, *guests = await asyncio.gather(observer.snapshot(), *map(_snapshot_of, drivers))
-    return with_guests(hosts, list(zip(drivers, guests, strict=True)))
+    hosts, *nested = await asyncio.gather(observer.snapshot(), *map(_snapshot_of, drivers))
+    return with_nested(hosts, list(zip(drivers, nested, strict=True)))
 
 
 async def lab_status(driver: Driver, snapshot: Snapshot) -> json_models.Status:
     """Return the document of `hvc status --json` for a snapshot that has the guest clusters. Raises Failure."""
     summaries = []
-    for guests, seen in zip(guest_clusters(driver), snapshot.guests, strict=False):
-        await refresh_layout(guests)  # a role that was added has an address too
-        summaries.append(json_views.cluster_summary(seen, await guests.addresses()))
+    for nested, seen in zip(guest_clusters(driver), snapshot.nested, strict=False):
+        await refresh_layout(nested)  # a role that was added has an address too
+        summaries.append(json_views.cluster_summary(seen, await nested.addresses()))
     return json_views.as_json(snapshot, await driver.addresses(), summaries)
 
 
-def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> Snapshot:
+def with_nested(hosts: Snapshot, nested: Sequence[tuple[Driver, Snapshot]]) -> Snapshot:
     """Return the hosts' snapshot with those of its guest clusters, and a problem for each that is not healthy."""
     found = []
-    for driver, snapshot in guests:
+    for driver, snapshot in nested:
         problems = health.problems(snapshot.lab_state())
         if not problems:
             continue
@@ -56,7 +56,7 @@ def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> S
         subject = f"guest cluster {snapshot.definition.name}"
         text = f"{subject} is {snapshot.verdict().value}: {reasons} (see `hvc status`)"
         found.append(health.HealthProblem(subject, for_guest_cluster(text, driver)))
-    return replace(hosts, guest_problems=tuple(found), guests=tuple(snapshot for _, snapshot in guests))
+    return replace(hosts, nested_problems=tuple(found), nested=tuple(snapshot for _, snapshot in nested))
 
 
 async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
@@ -65,17 +65,17 @@ async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
     snapshot = await observer.until_healthy(timeout_s)
     healthy = []
     for driver in guest_clusters(observer.driver):
-        async with observing_guests(driver) as guests:
-            healthy.append(await guests.until_healthy(timeout_s, since_s=since_s))
-    return replace(snapshot, guests=tuple(healthy))
+        async with observing_nested(driver) as nested:
+            healthy.append(await nested.until_healthy(timeout_s, since_s=since_s))
+    return replace(snapshot, nested=tuple(healthy))
 
 
 @contextlib.asynccontextmanager
-async def observing_guests(driver: Driver) -> AsyncIterator[Observer]:
+async def observing_nested(driver: Driver) -> AsyncIterator[Observer]:
     """Observe a guest cluster for a command that has selected its hosts. A Failure then names that cluster."""
     try:
-        async with Observer(driver) as guests:
-            yield guests
+        async with Observer(driver) as nested:
+            yield nested
     except Failure as error:
         text = f"guest cluster {driver.definition.name}: {for_guest_cluster(error.text, driver)}"
         with contextlib.suppress(Failure):  # the whole lab may have been stopped
@@ -118,17 +118,17 @@ def _has_group(cluster: ClusterDefinition, name: str) -> bool:
     return any(group.name.lower() == name.lower() for group in cluster.groups)
 
 
-def for_guest_cluster(text: str, guests: Driver) -> str:
+def for_guest_cluster(text: str, nested: Driver) -> str:
     """Add `--lab` to the commands in a message about a guest cluster, which would otherwise act on its hosts."""
-    name = guests.initial_definition.name
-    if isinstance(guests.hosts, Local):  # another lab may have a guest cluster of the same name
-        name = f"{guests.hosts.directory.name}/{name}"
+    name = nested.initial_definition.name
+    if isinstance(nested.hosts, Local):  # another lab may have a guest cluster of the same name
+        name = f"{nested.hosts.directory.name}/{name}"
     return re.sub(r"`(hvc (?!up\b|[^`]* --lab )[^`]*)`", lambda found: f"`{found[1]} --lab {shlex.quote(name)}`", text)
 
 
 def guest_clusters(driver: Driver) -> Sequence[Driver]:
     """Return the drivers of a lab's guest clusters. Raises Failure."""
-    if isinstance(driver, Local) and not driver.directory.guests():
+    if isinstance(driver, Local) and not driver.directory.nested_dirs():
         return ()
     from .drivers import nested_drivers  # loads every driver and operation, which would slow down `hvc status`
 

@@ -26,7 +26,7 @@ from orchestrator.observe.tables.inventory import witness_name
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.faults import commands, injection
 from orchestrator.operate.nested.drivers import nested_drivers
-from orchestrator.operate.nested.lab_health import find_in_lab, observing_guests, until_lab_healthy
+from orchestrator.operate.nested.lab_health import find_in_lab, observing_nested, until_lab_healthy
 from orchestrator.operate.operations import perform
 from orchestrator.operate.vms.guest_power import shut_down_guests
 
@@ -128,8 +128,8 @@ async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float)
         if driver is observer.driver:
             served.append((await _until_groups_served(observer, names, timeout_s, since_s), names))
         else:
-            async with observing_guests(driver) as guests:
-                served.append((await _until_groups_served(guests, names, timeout_s, since_s), names))
+            async with observing_nested(driver) as nested:
+                served.append((await _until_groups_served(nested, names, timeout_s, since_s), names))
     return served
 
 
@@ -144,8 +144,8 @@ async def _find_group(observer: Observer, name: str, timeout_s: float, since_s: 
     await observer.until(lambda now: now.is_complete, goal, timeout_s, since_s=since_s)
     if name.lower() not in map(str.lower, _group_names(observer.driver.definition)):
         for driver in nested_drivers(observer.driver):
-            async with observing_guests(driver) as guests:
-                await guests.until(lambda now: now.is_complete, goal, timeout_s, since_s=since_s)
+            async with observing_nested(driver) as nested:
+                await nested.until(lambda now: now.is_complete, goal, timeout_s, since_s=since_s)
     return await find_in_lab(observer.driver, "VM", name, _group_names)
 
 
@@ -207,9 +207,9 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
         )
         witness = _failed_witness(snapshot)
         if witness is None:
-            for guests in nested_drivers(driver):
-                async with Observer(guests) as guest_observer:
-                    await reset(guest_observer, timeout_s)
+            for nested in nested_drivers(driver):
+                async with Observer(nested) as nested_observer:
+                    await reset(nested_observer, timeout_s)
             return _healthy(snapshot)
         if time.monotonic() - since_s >= timeout_s:
             raise Failure(Exit.TIMEOUT, f"timed out waiting for {witness} to come online", "see `hvc log`")

@@ -168,7 +168,7 @@ def test_only_host_cannot_be_drained() -> None:
 def test_role_of_a_guest_cluster_is_assessed_with_its_hosts() -> None:
     """The guest role returns after a host failure, and stays down when the array fails."""
     lab = load(Path(__file__).parents[3] / "examples" / "labs" / "guest-cluster.toml")
-    (role,) = (vm.name for vm in lab.guests[0].vms)
+    (role,) = (vm.name for vm in lab.nested[0].vms)
     host, array = (result.worst for result in assess(lab, [case("host HV-1"), case("array SAN")]).results)
     assert host.survives
     assert role in [vm.name for vm in host.with_fate(VmFate.RESTARTED)]

@@ -106,7 +106,7 @@ def has_a_cause(path: Path) -> bool:
     """Return True if a scenario injects a fault listed in CAUSES. Guest clusters are skipped: they mix two logs."""
     scenario = read(path)
     done = {step.action.category for step in scenario.steps if step.action is not None}
-    return scenario.guests is None and bool(done & {*CAUSES})
+    return scenario.nested is None and bool(done & {*CAUSES})
 
 
 @pytest.mark.parametrize("name", [path.stem for path in ALL if has_a_cause(path)])

@@ -71,7 +71,7 @@ def test_stopped_lab_is_listed_and_can_be_purged_by_name(hvc: Hvc) -> None:
 def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path: Path) -> None:
     one, two = stop(tmp_path, "ONE"), stop(tmp_path, "TWO")
     for directory in (one, two):
-        directory.guest("GUESTS").make()
+        directory.nested_dir("GUESTS").make()
 
     def chosen(lab: str, stopped: bool = False) -> Path:
         return LabSelector(lab, tmp_path, False, "").directory(stopped).path
@@ -80,13 +80,13 @@ def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path:
         for directory in directories:
             (directory.path / RECORD).write_text('{"version": 99}')
 
-    run(two, two.guest("GUESTS"))
-    assert chosen("guests") == two.guest("GUESTS").path
-    run(one, one.guest("GUESTS"))
+    run(two, two.nested_dir("GUESTS"))
+    assert chosen("guests") == two.nested_dir("GUESTS").path
+    run(one, one.nested_dir("GUESTS"))
     with pytest.raises(Failure, match="more than one guest cluster is named 'GUESTS'") as several:
         chosen("GUESTS")
     assert "ONE/GUESTS, TWO/GUESTS" in several.value.remedy
-    assert chosen("two/guests") == two.guest("GUESTS").path
+    assert chosen("two/guests") == two.nested_dir("GUESTS").path
     with pytest.raises(Failure, match="no lab 'other'") as unknown:
         chosen("other")
     assert unknown.value.remedy.startswith("known labs: ONE, TWO, ONE/GUESTS, TWO/GUESTS;")
@@ -98,7 +98,7 @@ def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path:
 def test_down_on_guest_cluster_suggests_its_host_lab(hvc: Hvc) -> None:
     """The suggested command must not get a second --lab."""
     directory = stop(hvc.folder / "state" / "hvcluster", "ONE")
-    directory.guest("GUESTS").make()
+    directory.nested_dir("GUESTS").make()
     refused = hvc("down", "--lab", "GUESTS")
     assert refused.returncode == Exit.REFUSED
     assert "`hvc down --lab ONE`" in refused.stderr

@@ -212,8 +212,8 @@ def test_events_are_in_time_order_when_facts_arrive_late(lab: LiveLab) -> None:
 def test_events_of_a_guest_cluster_are_listed_with_those_of_its_hosts(lab: LiveLab) -> None:
     """Both clusters have a node 1, so each event names the node of its own cluster. They share the array."""
     inner = replace(DEFINITION, name="APP", nodes=(NodeDefinition(NodeId(1), "APP-1"),))
-    guest = lab.guests["APP"] = LiveLab(
-        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), guest=True
+    guest = lab.nested["APP"] = LiveLab(
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), is_nested=True
     )
     before = event_count(lab)
     for at_s, cluster in ((10, lab), (11, guest), (12, lab)):
@@ -230,8 +230,8 @@ def guest(lab: LiveLab) -> LiveLab:
     """A guest cluster of `lab`. Its only node is the VM on HV-2, and it runs the role Orders."""
     nodes, roles = (NodeDefinition(NodeId(1), "SQL 01"),), (Role("Orders", VirtualDisk(LunId(11))),)
     inner = ClusterDefinition("APP", "app", nodes, roles, witness_lun=LunId(10))
-    guest = lab.guests["APP"] = LiveLab(
-        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), guest=True
+    guest = lab.nested["APP"] = LiveLab(
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), is_nested=True
     )
     record(guest, 3, 1, "LEADER_ELECTED", term=1)
     record(guest, 3, 1, "NODE_UP", peer=1)

@@ -30,7 +30,7 @@ def changed(old: str, new: str, text: str = LAB) -> str:
 
 def test_guest_nodes_are_both_vms_and_cluster_members() -> None:
     lab = lab_file.parse(LAB)
-    (guest,) = lab.guests
+    (guest,) = lab.nested
     assert [vm.name for vm in lab.vms] == [node.name for node in guest.nodes] == ["G1", "G2"]
     assert {vm.role.policy.anti_affinity_class_names for vm in lab.vms} == {("GUESTS",)}
     assert {node.transports for node in guest.nodes} == {(Transport.ISCSI,)}
@@ -156,7 +156,7 @@ def test_small_guest_disk_on_a_volume_is_rejected() -> None:
 
 def test_guests_can_use_fibre_channel_from_ws2012() -> None:
     text = changed('name = "G1"', 'name = "G1"\ntransport = "fc"')
-    assert lab_file.parse(text).guests[0].nodes[0].transports == (Transport.FC,)
+    assert lab_file.parse(text).nested[0].nodes[0].transports == (Transport.FC,)
 
 
 def test_problems_of_both_levels_are_reported_together() -> None:

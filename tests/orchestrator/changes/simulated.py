@@ -65,7 +65,7 @@ def version_of(document: Document | str, folder: Path = Path()) -> LabVersion:
 def definition_of(version: LabVersion, cluster: str = HOSTS) -> ClusterDefinition:
     """Return the cluster that `hvc up --fresh` creates."""
     if cluster != HOSTS:
-        return next(guest for guest in version.lab.guests if guest.name == cluster).definition("guests")
+        return next(guest for guest in version.lab.nested if guest.name == cluster).definition("guests")
     return with_image_disks(version.lab).running_definition("sim")
 
 
@@ -88,7 +88,7 @@ class SimulatedLab:
         self.settle()
 
     def _level(self, version: LabVersion) -> Any:
-        return next((guest for guest in version.lab.guests if guest.name == self._cluster), version.lab)
+        return next((guest for guest in version.lab.nested if guest.name == self._cluster), version.lab)
 
     def settle(self) -> None:
         """Run until the cluster is healthy."""

@@ -70,7 +70,7 @@ def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **hol
 
 def test_topology_shows_owners_standbys_and_reservations() -> None:
     hosts = snapshot(BOTH, {"G1": 1, "G2": 2}, lun2="HyperV-1", lun11="G1")
-    lines = rendered(topology.draw(topology.scene(hosts, snapshot(BOTH.guests[0], {"Orders": 1}))))
+    lines = rendered(topology.draw(topology.scene(hosts, snapshot(BOTH.nested[0], {"Orders": 1}))))
     first, second = lines[0].split(" +", 1)
     assert "HyperV-1: up" in first
     assert "HyperV-2: up, leader" in second
@@ -99,11 +99,11 @@ def unframed(line: str) -> str:
 
 
 def test_topology_marks_everything_on_a_dead_host_as_lost() -> None:
-    guests = snapshot(BOTH.guests[0], {"Orders": 2}, dead=(1,))
+    guests = snapshot(BOTH.nested[0], {"Orders": 2}, dead=(1,))
     late = topology.scene(snapshot(BOTH, {"G1": 1, "G2": 2}, dead=(1,), lun2="HyperV-1"), guests)
     assert [(host.state, host.rows[0].mark.name) for host in late.hosts] == [("dead", "LOST"), ("up, leader", "IN_USE")]
     assert late.disks[0].mark is topology.StatusMark.LOST
-    everything = topology.scene(snapshot(BOTH, {}, dead=(1, 2)), snapshot(BOTH.guests[0], {}, dead=(1, 2)))
+    everything = topology.scene(snapshot(BOTH, {}, dead=(1, 2)), snapshot(BOTH.nested[0], {}, dead=(1, 2)))
     marks = {(row.name, row.mark.name) for host in everything.hosts for row in host.rows}
     assert marks == {("G1", "LOST"), ("G2", "LOST"), ("Orders", "LOST")}
 

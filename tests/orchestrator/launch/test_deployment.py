@@ -32,7 +32,7 @@ def test_guest_node_reaches_its_peer_through_the_hosts_switch(tmp_path: Path, mo
     monkeypatch.setenv("HVC_DISK", "http://disk")
     directory = planned(tmp_path, lab_files.BOTH)
     host = node_setup(directory.config("HyperV-1"))
-    guest = node_setup(directory.guests()[0].config("G1"))
+    guest = node_setup(directory.nested_dirs()[0].config("G1"))
     switch = config.load(config.SwitchConfig, directory.config("switch"))
     assert (host.system_disk, set(host.programs)) == ("", {"G1", "G2"})
     assert (guest.system_disk, guest.config.port) == ("http://disk", 0)

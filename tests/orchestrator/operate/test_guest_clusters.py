@@ -24,7 +24,7 @@ def nest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NestedLab]:
     made = NestedLab(Hvc(folder))
     (folder / "lab.toml").write_text(patient(LAB))
     LabDir(_state(folder)).make()
-    LabDir(_state(folder)).guest("FORMER").make()  # left by a failed start with an earlier lab file
+    LabDir(_state(folder)).nested_dir("FORMER").make()  # left by a failed start with an earlier lab file
     done = made.hvc("up", "--timeout", "120", timeout=300)
     assert done.returncode == Exit.OK, done.stderr
     assert "G1 on HyperV-1, a guest node\n" in done.stdout

@@ -38,10 +38,10 @@ def guests(tmp_path: Path) -> LocalNestedDriver:
     """A host lab and guest cluster that are recorded but have no processes."""
     directory = LabDir(tmp_path / "HOSTS")
     lab = lab_file.parse(LAB)
-    for lab_directory in (directory, directory.guest("GUESTS")):
+    for lab_directory in (directory, directory.nested_dir("GUESTS")):
         lab_directory.make()
     directory.save(plan.runtime_of(lab, directory, False, 0, 0, ""))
-    return LocalNestedDriver(directory.guest("GUESTS"))
+    return LocalNestedDriver(directory.nested_dir("GUESTS"))
 
 
 @pytest.fixture

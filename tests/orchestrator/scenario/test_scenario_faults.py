@@ -245,7 +245,7 @@ def test_guest_cluster_gets_own_iscsi_disks_and_rejects_orchestrator_kill() -> N
     guests = 'why = "a test"\n[lab]\nguests = 2\nguest_roles = ["Orders"]\n[[step]]\ndo = "orchestrator_kill"\n'
     scenario = parse("x", guests)
     lab = lab_for(scenario)
-    (inside,) = lab.guests
+    (inside,) = lab.nested
     assert [node.name for node in inside.nodes] == ["G1", "G2"]
     assert {inside.transport(node, 0) for node in inside.nodes} == {Transport.ISCSI}
     assert not {lun.id for lun in lab.luns} & {lun.id for lun in inside.luns}
