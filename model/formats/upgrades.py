@@ -128,7 +128,7 @@ STEPS: Final = (
     UpgradeStep(15, "AppliedLab", "copied", _into_storage),
     UpgradeStep(15, "AppliedLab", "to_copy", _into_storage),
     UpgradeStep(17, "AttackChange", "kind", _with_repair),
-    *(UpgradeStep(19, record, "guests", renamed("nested")) for record in ("AttackChange", "Lab", "ProjectRecord")),
+    *(UpgradeStep(17, record, "guests", renamed("nested")) for record in ("AttackChange", "Lab", "ProjectRecord")),
 )
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 

@@ -10,7 +10,7 @@ from model.cluster.definition import ClusterDefinition
 from model.operations import OPERATIONS, Operation, Ref
 from model.values import Value, replace
 
-from .faults import FAULTS, Fault, Loss, StartProcess
+from .faults import FAULTS, Fault, FaultLoss, StartProcess
 from .targets import LEADER, is_role
 
 
@@ -60,9 +60,9 @@ class Submit(Value):
             changes[field.name] = tuple(names.get(n, n) for n in old) if field.type is tuple else names.get(old, old)
         return replace(self, operation=replace(self.operation, **changes))
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         """Return the outage that the operation accounts for; see `Fault.takes_away`."""
-        return Loss(group=self.operation.vm if isinstance(self.operation, op.Move) else "")
+        return FaultLoss(group=self.operation.vm if isinstance(self.operation, op.Move) else "")
 
     def repair(self) -> Action | None:
         """Return what puts back into service what the operation takes out of it, or None."""

@@ -220,7 +220,7 @@ def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
 
 
 def definitions(directory: LabDir, nested: Iterable[str]) -> dict[str, ClusterDefinition]:
-    """Return the stored definitions of a lab and its `nested` ones, by the first part of a `LabKey`. Raises Unreadable."""
+    """Return the stored definitions of a lab and of `nested`, by the first part of a `LabKey`. Raises Unreadable."""
     found = {}
     for name, there in ((HOSTS, directory), *((inner, directory.nested_dir(inner)) for inner in nested)):
         if (definition := cluster(there)) is None:

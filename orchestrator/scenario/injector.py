@@ -50,7 +50,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.faults import injection, vm_faults
 from orchestrator.operate.requests import ELECTION_S, OutgoingRequest
-from runs.chaos.lab import Application
+from runs.chaos.lab import ApplicationUnderTest
 
 from .requests import StepRequests, reply_to
 from .undo_log import UndoLog
@@ -87,7 +87,7 @@ class LabFaultInjector:
         self.undo_log: UndoLog | None = None
         """It is set if the lab outlives the run."""
         self._tasks: set[asyncio.Task[Any]] = set()
-        self.application: Application | None = None
+        self.application: ApplicationUnderTest | None = None
         """It is set while a user's client knows the guests' members and leader."""
         self._repairs: list[Fault] = []
         """The repairs that are owed, besides those of processes and links."""

@@ -52,11 +52,14 @@ class RunningScenarioLab:
     async def inject(self, action: Action) -> Injection:
         nested = (cluster for cluster in self._clusters[1:] if targets_nested(action, cluster.driver.definition))
         cluster = next(nested, self._clusters[0])
-        before = [each.injector.fault_state() for each in self._clusters]
+        before = self._fault_state()
         await self._inject_and_record(cluster, action)
-        changed = before != [each.injector.fault_state() for each in self._clusters]
+        changed = before != self._fault_state()
         other_side = cluster.injector.other_side if isinstance(action, PartitionNodes) else ()
         return Injection(changed, cluster.injector.last_reply, other_side)
+
+    def _fault_state(self) -> list[object]:
+        return [cluster.injector.fault_state() for cluster in self._clusters]
 
     async def _inject_and_record(self, cluster: ClusterUnderTest, action: Action) -> None:
         if self._judged is None:

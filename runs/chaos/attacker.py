@@ -24,7 +24,7 @@ from runs.verdict.records import ClientKind, RecoveryEnded
 
 from .attacks import Attack, AttackRound, aimed_at_vms
 from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S
-from .lab import Application, ChaosCluster
+from .lab import ApplicationUnderTest, ChaosCluster
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
@@ -58,7 +58,7 @@ class Attacker:
         *,
         recovery_s: float,
         hold_s: float | None = None,
-        application: Application | None = None,
+        application: ApplicationUnderTest | None = None,
     ) -> None:
         self._hold_s = hold_s
         self._application = application

@@ -22,8 +22,8 @@ from model.scenario.faults import (
     FAULTS,
     CutLinks,
     Fault,
+    FaultLoss,
     GuestFault,
-    Loss,
     PauseGuests,
     member_names,
     target_of,
@@ -57,7 +57,7 @@ class Attack:
     """
 
     action: Action
-    loss: Loss
+    loss: FaultLoss
     risk: str = ""
     cluster: int = 0
 
@@ -134,14 +134,14 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
             risk = risk or _risk(cluster, theirs)
             loss = worst_loss([loss, theirs])
         elif loss.group in member_names(cluster.definition):
-            risk = risk or _risk(cluster, Loss(nodes=(loss.group,)))
+            risk = risk or _risk(cluster, FaultLoss(nodes=(loss.group,)))
     group = hosts.group(loss.group)
     if group is not None and group.policy.restart_action is not RestartAction.RESTART_NOTIFY:
         risk = "its restart action lets it stay Failed"
     return Attack(fault, loss, risk)
 
 
-def _risk(cluster: ClusterView, loss: Loss) -> str:
+def _risk(cluster: ClusterView, loss: FaultLoss) -> str:
     if loss.irreplaceable:
         return loss.irreplaceable
     loses_votes = bool(loss.nodes) or loss.witness

@@ -34,7 +34,7 @@ class ChaosCluster(Protocol):
         ...
 
 
-class Application(Protocol):
+class ApplicationUnderTest(Protocol):
     """The cluster that guests form, as the user's client sees it."""
 
     @property

@@ -22,7 +22,7 @@ from . import thresholds
 from .attacker import Attacker
 from .attacks import Attack, AttackRound, draw_rounds, opening_round, select
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
-from .lab import Application, ChaosCluster
+from .lab import ApplicationUnderTest, ChaosCluster
 
 USUAL_SECONDS: Final = 120.0
 
@@ -69,7 +69,7 @@ async def play(
     stop: StopRequest,
     *,
     recovery_s: float,
-    application: Application | None = None,
+    application: ApplicationUnderTest | None = None,
 ) -> bool:
     """Attack a healthy lab, and return False if it has not recovered from the last round. Raises Failure.
 

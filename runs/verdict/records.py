@@ -106,7 +106,7 @@ class ClientKind(Enum):
 class ClientStarted(_Record):
     """A client starts or resumes. A request that takes `stall_s` counts as a gap even if it succeeds.
 
-    `disk` identifies the disk that has its values, which may outlive its group. It is "" before format 18.
+    `disk` identifies the disk that has its values, which may outlive its group. It is "" before format 17.
     """
 
     client: str

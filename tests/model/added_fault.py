@@ -10,9 +10,9 @@ from model.scenario.faults import (
     Chance,
     CutLinks,
     Fault,
+    FaultLoss,
     HealLinks,
     LinkFault,
-    Loss,
     TargetedFault,
     Weighted,
     member_names,
@@ -32,8 +32,8 @@ class UnplugHost(TargetedFault, LinkFault):
     def repair(self) -> Fault:
         return HealLinks(self.target, LINKS)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(nodes=(self.target,))
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(nodes=(self.target,))
 
     @classmethod
     def for_chaos(cls, cluster: ClusterDefinition) -> Iterator[Fault]:

@@ -27,7 +27,7 @@ class FaultImpact(Enum):
     LASTING = "lasting"
 
 
-class Loss(Value):
+class FaultLoss(Value):
     """What a fault takes away from a healthy cluster.
 
     Attributes:
@@ -45,7 +45,7 @@ class Loss(Value):
     irreplaceable: str = ""
 
 
-def worst_loss(losses: Iterable[Loss]) -> Loss:
+def worst_loss(losses: Iterable[FaultLoss]) -> FaultLoss:
     """Return the loss that accounts for the longest outage."""
     return max(losses, key=lambda loss: (list(FaultImpact).index(loss.impact), len(loss.nodes)))
 
@@ -125,9 +125,9 @@ class Fault(ActionValue):
         """Return what undoes it, or None if nothing has to. Its nodes must be given by name."""
         return None
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         """Return what it takes away. Its nodes must be given by name. Raises Failure NOT_FOUND."""
-        return Loss()
+        return FaultLoss()
 
     @property
     def may_end_quorum(self) -> bool:

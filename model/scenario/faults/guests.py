@@ -10,7 +10,7 @@ from model.cluster.vocabulary import NO_NODE
 from model.links.table import LinkKind, LinkRule, guest_pair
 from model.operations.definition import Cli, Ref, Spec, usage
 
-from .definition import Fault, FaultImpact, Loss
+from .definition import Fault, FaultImpact, FaultLoss
 from .links import HealLinks, LinkFault
 
 HEAL_GUESTS: Final = HealLinks(links=(LinkKind.GUESTS.value,))
@@ -34,8 +34,8 @@ class GuestFault(Fault):
         if not self.vms:
             raise usage("no VM was named", "add VMs, or one of all, leader and minority")
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(FaultImpact.LASTING)
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(FaultImpact.LASTING)
 
 
 class CutGuestPower(GuestFault):

@@ -20,7 +20,7 @@ from .definition import (
     Chance,
     Fault,
     FaultImpact,
-    Loss,
+    FaultLoss,
     TargetedFault,
     Weighted,
     hyphenated,
@@ -211,26 +211,26 @@ class CutLinks(NamedLinksFault):
             if rule.kind is LinkKind.WITNESS:
                 require_link(cluster, rule)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         if is_domain(self.target):
             return loss_of_domain(cluster, self.target)
         return worst_loss(self._loss_of(cluster, rule) for rule in self.selected(cluster))
 
-    def _loss_of(self, cluster: ClusterDefinition, rule: LinkRule) -> Loss:
+    def _loss_of(self, cluster: ClusterDefinition, rule: LinkRule) -> FaultLoss:
         is_total = set(rule.ends) == set(all_ends(cluster, rule.node, rule.kind))
         match rule.kind:
             case LinkKind.BUS:
                 return loss_of_buses(cluster, rule.ends, on_all_hosts=False)
             case LinkKind.ROUTE | LinkKind.PEERS if is_total:
-                return Loss(nodes=(self.target,))
+                return FaultLoss(nodes=(self.target,))
             case LinkKind.ARRAY if is_total and len(member_names(cluster)) == 1:
-                return Loss(irreplaceable=NO_ARRAY)
+                return FaultLoss(irreplaceable=NO_ARRAY)
             case LinkKind.NETWORK:
-                return Loss(FaultImpact.LASTING)
+                return FaultLoss(FaultImpact.LASTING)
             case LinkKind.WITNESS:
-                return Loss(FaultImpact.NONE)
+                return FaultLoss(FaultImpact.NONE)
             case _:
-                return Loss()
+                return FaultLoss()
 
     @classmethod
     def for_chaos(cls, cluster: ClusterDefinition) -> Iterator[Fault]:
@@ -328,13 +328,13 @@ class DegradeLinks(NamedLinksFault):
         if not is_domain(self.target):
             self._at_any_node(cluster).require_links(cluster)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         """Return a lasting outage if a request of a few round trips can be held up for seconds."""
         real = self.impairment(time_scale=cluster.properties.time_scale)
         is_slow = real.delay_us + real.jitter_us >= SEVERE_DELAY_US
         is_narrow = 0 < real.bytes_per_s <= SEVERE_BYTES_PER_S
         is_severe = is_slow or is_narrow or real.loss >= SEVERE_LOSS or real.max_bytes > 0
-        return Loss(FaultImpact.LASTING if is_severe else FaultImpact.NONE)
+        return FaultLoss(FaultImpact.LASTING if is_severe else FaultImpact.NONE)
 
     @classmethod
     def for_chaos(cls, cluster: ClusterDefinition) -> Iterator[Fault]:
@@ -443,8 +443,8 @@ class PartitionNodes(LinkFault):
     def repair(self) -> Fault:
         return HealLinks(links=(LinkKind.ROUTE.value,))
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(nodes=min(self.side, self.other_side(cluster), key=len))
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(nodes=min(self.side, self.other_side(cluster), key=len))
 
     @classmethod
     def for_campaigns(cls, chance: Chance) -> Iterator[Weighted]:

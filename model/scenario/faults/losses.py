@@ -10,23 +10,23 @@ from model.links.carried import lost_links
 from model.links.table import LinkKind
 from model.scenario.fault_domains import find_domain, has_array, has_witness
 
-from .definition import NO_ARRAY, FaultImpact, Loss, member_names
+from .definition import NO_ARRAY, FaultImpact, FaultLoss, member_names
 
 NO_NETWORK: Final = "it takes away the only cluster network"
 NO_OTHER_WAY: Final = "it takes away the only way to the array, or that of some clients"
 
 
-def loss_of_domain(cluster: ClusterDefinition, target: str) -> Loss:
+def loss_of_domain(cluster: ClusterDefinition, target: str) -> FaultLoss:
     """Return what the rest of a cluster loses with a site or rack. Raises Failure NOT_FOUND."""
     domain = find_domain(cluster, target)
     nodes = tuple(node.name for node in domain.nodes)
     witness = has_witness(cluster, domain)
     if has_array(cluster, domain):
-        return Loss(FaultImpact.LASTING, nodes, witness, irreplaceable=NO_ARRAY)
-    return Loss(FaultImpact.FAILOVER, nodes, witness)
+        return FaultLoss(FaultImpact.LASTING, nodes, witness, irreplaceable=NO_ARRAY)
+    return FaultLoss(FaultImpact.FAILOVER, nodes, witness)
 
 
-def loss_of_buses(cluster: ClusterDefinition, buses: Collection[str], *, on_all_hosts: bool) -> Loss:
+def loss_of_buses(cluster: ClusterDefinition, buses: Collection[str], *, on_all_hosts: bool) -> FaultLoss:
     """Return what one host or all hosts lose with some cluster networks, and with everything that lies on them."""
     lost = lost_links(cluster.cluster_networks, buses)
     lost_kinds = {link.kind for link in lost}
@@ -36,7 +36,9 @@ def loss_of_buses(cluster: ClusterDefinition, buses: Collection[str], *, on_all_
     stops_groups = is_isolated or has_no_storage or not cluster.address_buses.isdisjoint(buses)
     if LinkKind.NETWORK in lost_kinds or (stops_groups and on_all_hosts):
         why = NO_NETWORK if is_isolated else NO_OTHER_WAY
-        return Loss(FaultImpact.LASTING, irreplaceable=why if on_all_hosts else "")
+        return FaultLoss(FaultImpact.LASTING, irreplaceable=why if on_all_hosts else "")
     waits_for_path = bool(lost_paths)  # I/O waits until it takes another path
     impact = FaultImpact.FAILOVER if stops_groups or waits_for_path else FaultImpact.NONE
-    return Loss(impact, witness=on_all_hosts and cluster.file_witness is not None and LinkKind.WITNESS in lost_kinds)
+    return FaultLoss(
+        impact, witness=on_all_hosts and cluster.file_witness is not None and LinkKind.WITNESS in lost_kinds
+    )

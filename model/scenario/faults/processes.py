@@ -12,7 +12,17 @@ from model.scenario.fault_domains import domains, find_domain, has_array, has_wi
 from model.scenario.targets import ARRAY, BUS, ORCHESTRATOR, WITNESS, TargetKind, target_kind
 from model.values import replace
 
-from .definition import NO_ARRAY, Chance, Fault, FaultImpact, Loss, TargetedFault, Weighted, hyphenated, member_names
+from .definition import (
+    NO_ARRAY,
+    Chance,
+    Fault,
+    FaultImpact,
+    FaultLoss,
+    TargetedFault,
+    Weighted,
+    hyphenated,
+    member_names,
+)
 from .losses import loss_of_buses, loss_of_domain
 
 StartOption: TypeAlias = Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"]
@@ -70,24 +80,24 @@ class ProcessFault(TargetedFault):
             names.reverse()
         return tuple(replace(self, target=name) for name in names)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         match self.target_kind:
             case TargetKind.NODE:
-                return Loss(nodes=(self.target,))
+                return FaultLoss(nodes=(self.target,))
             case TargetKind.ALL_NODES:
-                return Loss(FaultImpact.LASTING, nodes=tuple(member_names(cluster)))
+                return FaultLoss(FaultImpact.LASTING, nodes=tuple(member_names(cluster)))
             case TargetKind.DOMAIN:
                 return loss_of_domain(cluster, self.target)
             case TargetKind.ARRAY:
-                return Loss(FaultImpact.LASTING, irreplaceable=NO_ARRAY)
+                return FaultLoss(FaultImpact.LASTING, irreplaceable=NO_ARRAY)
             case TargetKind.BUS:
                 return loss_of_buses(cluster, [self.target.removeprefix(BUS)], on_all_hosts=True)
             case TargetKind.WITNESS:
-                return Loss(FaultImpact.NONE, witness=True)
+                return FaultLoss(FaultImpact.NONE, witness=True)
             case TargetKind.SWITCH:
-                return Loss(FaultImpact.LASTING, irreplaceable="it takes away the only way of the clients")
+                return FaultLoss(FaultImpact.LASTING, irreplaceable="it takes away the only way of the clients")
             case TargetKind.ORCHESTRATOR:
-                return Loss(FaultImpact.NONE)
+                return FaultLoss(FaultImpact.NONE)
 
 
 class KillProcess(ProcessFault):
@@ -299,8 +309,8 @@ class WipeNode(TargetedFault):
     def repair(self) -> Fault:
         return StartProcess(self.target)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(nodes=(self.target,))
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(nodes=(self.target,))
 
     @classmethod
     def for_campaigns(cls, chance: Chance) -> Iterator[Weighted]:
@@ -316,5 +326,5 @@ class DriftClock(TargetedFault):
     TAKES_ROLES = False
     SIMULATED_ONLY = "all processes of one machine share its clock"
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(FaultImpact.NONE)  # the leases allow for this much
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(FaultImpact.NONE)  # the leases allow for this much

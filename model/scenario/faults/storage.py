@@ -10,7 +10,7 @@ from model.cluster.vocabulary import MAX_LUNS
 from model.links.table import Direction
 from model.operations.definition import Between, Ref
 
-from .definition import Chance, Fault, FaultImpact, Loss, TargetedFault, Weighted
+from .definition import Chance, Fault, FaultImpact, FaultLoss, TargetedFault, Weighted
 
 LunField: TypeAlias = Annotated[int, Ref.LUN, Between(0, MAX_LUNS - 1), "The number of its LUN."]
 
@@ -25,8 +25,8 @@ class HoldPath(TargetedFault, kw_only=True):
     NAME = "hold-path"
     SIMULATED_ONLY = "a stalled real connection is closed, and its queued data is lost"
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(FaultImpact.LASTING)
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(FaultImpact.LASTING)
 
     @classmethod
     def for_campaigns(cls, chance: Chance) -> Iterator[Weighted]:
@@ -47,10 +47,10 @@ class HideLun(Fault):
     def repair(self) -> Fault:
         return PresentLun(self.lun)
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         if self.lun == cluster.witness_lun:
-            return Loss(FaultImpact.NONE, witness=True)
-        return Loss(FaultImpact.LASTING, irreplaceable="it takes away the only copy of a disk")
+            return FaultLoss(FaultImpact.NONE, witness=True)
+        return FaultLoss(FaultImpact.LASTING, irreplaceable="it takes away the only copy of a disk")
 
 
 class PresentLun(Fault):

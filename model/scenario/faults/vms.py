@@ -10,7 +10,7 @@ from model.operations.definition import Between, Ref, Spec, VmName, usage
 from model.scenario.targets import OWNER_OF
 from model.storage.damage import DAMAGES
 
-from .definition import Chance, Fault, FaultImpact, Loss, TargetedFault, Weighted, hyphenated
+from .definition import Chance, Fault, FaultImpact, FaultLoss, TargetedFault, Weighted, hyphenated
 
 VM_FAULTS: Final = ("crash", "hang", "application", *DAMAGES)
 """What can go wrong in a VM, besides the failure of a named service."""
@@ -72,10 +72,10 @@ class BreakVm(TargetedFault):
         if self.fault not in VM_FAULTS and not (prefix == "service" and service):
             raise usage(f"there is no fault {self.fault!r} of a VM", f"use {', '.join(VM_FAULTS)} or service:NAME")
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         # Whether the cluster notices anything but a crash depends on the VM's policy.
         impact = FaultImpact.FAILOVER if self.fault == "crash" else FaultImpact.LASTING
-        return Loss(impact, group="" if self.fault == "virus" else self.target)
+        return FaultLoss(impact, group="" if self.fault == "virus" else self.target)
 
     @classmethod
     def for_chaos(cls, cluster: ClusterDefinition) -> Iterator[Fault]:
@@ -143,8 +143,8 @@ class SlowTurnOff(TargetedFault):
     def repair(self) -> Fault | None:
         return SlowTurnOff(self.target, 0.0) if self.delay_s else None
 
-    def takes_away(self, cluster: ClusterDefinition) -> Loss:
-        return Loss(FaultImpact.NONE)
+    def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
+        return FaultLoss(FaultImpact.NONE)
 
     @classmethod
     def for_campaigns(cls, chance: Chance) -> Iterator[Weighted]:

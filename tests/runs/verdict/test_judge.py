@@ -330,7 +330,7 @@ def test_memory_does_not_grow_with_the_number_of_requests() -> None:
 def test_records_of_a_removed_vm_may_be_only_on_its_kept_disk(
     is_removed: bool, old_disk: str, new_disk: str, is_invented: bool
 ) -> None:
-    """A history from before format 18 names no disks, and is judged as it was then."""
+    """A history from before format 17 names no disks, and is judged as it was then."""
     history = [
         replace(record, disk=old_disk) if isinstance(record, rec.ClientStarted) else record
         for record in after_a_failover().end()

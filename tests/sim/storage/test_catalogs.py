@@ -7,7 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.identity import vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
-from model.scenario.faults import CutLinks, KillProcess, RepairAll, StartProcess
+from model.scenario.faults import CutLinks, HideLun, KillProcess, RepairAll, StartProcess
 from model.storage.catalog_format import LABEL_LBA, read_lun
 from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
@@ -52,7 +52,7 @@ def test_vm_that_is_removed_during_a_checkpoint_keeps_the_new_extent_until_it_is
     stored = lab.disk().stored
     assert stored is not None
     lab.do(KillProcess("HyperV-1"))
-    lab.world.array.mask(stored.tree.lun)
+    lab.do(HideLun(stored.tree.lun))
     lab.submit(op.RemoveVm("D1", force=True), seconds=15, retry=True)
     places = [place.extent for _, place in database_of(lab).disks.occupied(stored.tree.lun)]
     assert stored.tree.leaf in {extent.first for extent in places if extent is not None}
