@@ -69,8 +69,13 @@ def _with_vm_ids(record: Record, field: str) -> None:
 
 
 def _with_empty_port_tables(record: Record, field: str) -> None:
-    clusters = ("", *(guest["name"] for guest in record["guests"]))
-    record.setdefault(field, {cluster: {} for cluster in clusters})
+    if field not in record:
+        clusters = ("", *(nested["name"] for nested in record["guests"]))
+        record[field] = {cluster: {} for cluster in clusters}
+
+
+def _as_nested(record: Record, _: str) -> None:
+    renamed("nested")(record, "guests")
 
 
 def _into_processes(record: Record, field: str) -> None:
@@ -128,7 +133,10 @@ STEPS: Final = (
     UpgradeStep(15, "AppliedLab", "copied", _into_storage),
     UpgradeStep(15, "AppliedLab", "to_copy", _into_storage),
     UpgradeStep(17, "AttackChange", "kind", _with_repair),
-    *(UpgradeStep(17, record, "guests", renamed("nested")) for record in ("AttackChange", "Lab", "ProjectRecord")),
+    UpgradeStep(17, "AttackChange", "guests", _as_nested),
+    UpgradeStep(17, "Lab", "guests", _as_nested),
+    UpgradeStep(17, "ProjectRecord", "guests", _as_nested),
+    UpgradeStep(17, "ProjectRecord", "nested", _as_nested),
 )
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 
