@@ -79,8 +79,6 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         if reason := self._why_no_effect(request.group, request.how):
             return chaos_pb2.ChaosReply(no_effect=reason)
         if not self._break_vm(request.group, request.how):
-            await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT,
-                f"VM {request.group!r} or its resource monitor is not running on this node",
-            )
+            subject = f"VM {request.group!r}" if request.group else "the resource monitor"
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"{subject} is not running on this node")
         return chaos_pb2.ChaosReply()

@@ -19,6 +19,10 @@ from .driver import Address
 DEADLINE_S: Final = 3.0
 
 
+class FaultsDisabled(Failure):
+    """The lab was started without fault injection."""
+
+
 async def sync_links(address: Address, node: str, table: LinkTable, based_on: int | None = None) -> LinkTable:
     """Offer a table to the node at `address`, as in `LinkStore.offer`, and return the table that the node then has."""
     request = chaos_pb2.SyncLinksRequest(table=canonical_json.dump(table), based_on=based_on)
@@ -41,7 +45,7 @@ def _check_reply(node: str, reply: CallResult[chaos_pb2.ChaosReply]) -> chaos_pb
         assert reply.reply is not None
         return reply.reply
     if reply.outcome is CallOutcome.INVALID and "Method not found" in reply.detail:  # the node has no chaos service
-        raise Failure(
+        raise FaultsDisabled(
             Exit.REFUSED, f"fault injection is disabled on {node}: {reply.detail}", "start the lab without --no-chaos"
         )
     if reply.outcome in (CallOutcome.INVALID, CallOutcome.REFUSED):

@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from model import operations as op
 from model.cluster.vocabulary import DrainStatus, NodeId, NodeState, NodeStatus
-from model.errors import Failure
+from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE
 from model.scenario import guest_aims, targets
 from model.scenario.actions import Action, Submit, describe_action
@@ -44,6 +44,7 @@ from model.scenario.scenario import OK
 from model.scenario.targets import LEADER, OWNER_OF, is_role
 from model.values import replace
 from orchestrator.clients.stale_clients import StaleClients
+from orchestrator.driver.chaos import FaultsDisabled
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import Observer
@@ -173,7 +174,10 @@ class LabFaultInjector:
             case ProcessFault():
                 await asyncio.gather(*map(self._change_process, action.parts(cluster)))
             case BreakVm():
-                await self._apply(action, owner=await self.node(OWNER_OF + action.target))
+                owner = await self.node(OWNER_OF + action.target)
+                if owner not in await self._in_state(ProcessState.RUNNING):
+                    raise Failure(Exit.NOT_FOUND, f"VM {action.target} is not running on any node")
+                await self._apply(action, owner)
             case GuestFault():
                 await self._on_guests(await self.with_vm_names(action))
             case PartitionNodes():
@@ -221,9 +225,16 @@ class LabFaultInjector:
             self._repairs += repair.parts(cluster)
         await self._before(fault)
         scale = cluster.properties.time_scale
-        result = await injection.inject(
-            fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale
-        )
+        try:
+            result = await injection.inject(
+                fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale
+            )
+        except Failure as error:
+            is_of_the_lab = isinstance(fault, ProcessFault | LinkFault) or isinstance(error, FaultsDisabled)
+            if error.status is not Exit.REFUSED or is_of_the_lab:
+                raise
+            # It has nothing to act on, which fails a step as it does in the simulator.
+            raise Failure(Exit.NOT_FOUND, error.text, error.remedy) from None
         if result.changed:
             self._effects += 1
         self._repairs = [owed for owed in self._repairs if owed not in fault.parts(cluster)]

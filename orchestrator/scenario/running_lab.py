@@ -74,7 +74,11 @@ class RunningScenarioLab:
             return
         impact = action.takes_away(cluster.driver.definition).impact
         fault = recorder.begin_fault(action.category, describe_action(action), impact)
-        await self._inject(cluster, action)
+        try:
+            await self._inject(cluster, action)
+        except Failure as error:
+            recorder.end_fault(fault, no_effect=error.text)
+            raise
         recorder.end_fault(fault)
 
     async def _inject(self, cluster: ClusterUnderTest, action: Action) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from model import operations as op
 from model.links.table import AttackChange, AttackChangeKind
 from model.scenario.actions import Action, Submit, describe_action, keys_of
-from model.scenario.faults import Fault, HealLinks, LinkFault, ProcessFault
+from model.scenario.faults import Fault, HealLinks, LinkFault, ProcessFault, WipeNode
 from model.scenario.link_changes import without_links
 from model.values import replace
 from orchestrator.observe.observer import Observer
@@ -28,7 +28,7 @@ class UndoLog:
         """Record what an action is about to change."""
         action = self._with_lab_spelling(action)
         match action:
-            case HealLinks():
+            case HealLinks() | WipeNode():  # only a dead node is wiped, and its kill is on record
                 pass
             case LinkFault():
                 links = tuple(action.selected(self._driver.definition))

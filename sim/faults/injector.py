@@ -37,6 +37,7 @@ from model.scenario.faults import (
     HoldPath,
     KillProcess,
     LinkFault,
+    MonitorFault,
     PartitionNodes,
     PauseGuests,
     PresentLun,
@@ -199,6 +200,8 @@ class FaultInjector:
 
     def _handle(self, fault: Fault) -> None:
         world = self._world
+        if fault.not_simulated:
+            raise NoSuchTarget(fault.not_simulated)
         match fault:
             case GuestFault():
                 self._on_guests(fault)
@@ -241,7 +244,7 @@ class FaultInjector:
             case KillProcess(), TargetKind.ORCHESTRATOR:
                 pass  # the simulator has no orchestrator
             case _:
-                raise NoSuchTarget(f"the simulator cannot {fault.NAME} {fault.target}; use `hvc run`")
+                raise AssertionError(f"the simulator has no handler for {fault.category}")
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         match fault:
@@ -269,8 +272,10 @@ class FaultInjector:
                 for path, link in machine.links.items():
                     if fault.link in ("", path):
                         link.hold(int(fault.delay_s * US_PER_S), logins=fault.direction == "both")
-            case CrashMonitor() | HangMonitor() if not machine.alive:
+            case MonitorFault() if not machine.alive:
                 raise NoSuchTarget(f"{machine.name} is dead, so it has no resource monitor")
+            case MonitorFault() if not machine.monitor.hosted:
+                raise NoSuchTarget(f"{machine.name} has run no role, so it has no resource monitor")
             case CrashMonitor():
                 machine.monitor.crash()
             case HangMonitor():
@@ -281,9 +286,7 @@ class FaultInjector:
                 raise AssertionError(f"the simulator has no handler for {fault.NAME}")
 
     def _on_guests(self, fault: GuestFault) -> None:
-        action = _POWER_ACTIONS.get(fault.kind)
-        if action is None:
-            raise NoSuchTarget(f"{fault.NAME} needs a guest operating system, which the simulator does not run")
+        action = _POWER_ACTIONS[fault.kind]
         cluster = self._world.definition
         with _finding_targets():
             vms = aimed_vms(cluster, fault.vms, default_members(cluster), leader="")

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from model.errors import Exit, Failure
 from model.history.facts import Fact
 from model.lab.scenario_file import Scenario
 from model.scenario.criteria import Criteria
+from model.scenario.faults import Fault
 from model.status.redundancy import warning_line
 from model.values import replace
 from runs.clock import run_in_virtual_time
 from runs.recording.groups import ClientChoice
+from runs.recording.limits import REQUEST_S
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
 from runs.scenario.replay import criteria_for
@@ -45,6 +48,18 @@ class SimulationResult:
     """The verdict of `hvc run`, if the run was judged. It also covers the repair that follows the steps."""
 
 
+def require_simulated(*scenarios: Scenario) -> None:
+    """Raise Failure USAGE, which lists the steps that only a running lab can play."""
+    found = []
+    for scenario in scenarios:
+        for number, step in enumerate(scenario.steps, 1):
+            if isinstance(step.action, Fault) and step.action.not_simulated:
+                found.append(f"{scenario.name}: step {number}: {step.action.not_simulated}")
+    if found:
+        text = "\n".join(["only a running lab can do this; nothing was simulated", *found])
+        raise Failure(Exit.USAGE, text, "run it with `hvc run FILE`")
+
+
 def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> SimulationResult:
     """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`."""
     lab = SimulatedScenarioLab(scenario, seed if scenario.seed is None else scenario.seed)
@@ -55,6 +70,7 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
         lab.recorder = SimulatedRecorder([cluster.world for cluster in lab.world.clusters], options)
     runner = ScenarioRunner(scenario, lab)
     warning = ""
+    is_intact = True
     try:
         problem = lab.start()
         if not scenario.timed and not problem:
@@ -62,12 +78,15 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
         problem = problem or run_in_virtual_time(runner.run_steps())
     except InvariantViolation as error:
         problem = str(error)
+        is_intact = False
     result = SimulationResult(
         problem, lab.now_s(), lab.world.facts(), tuple(lab.performed), warning, tuple(runner.no_effect)
     )
     if lab.recorder is None:
         return result
-    return replace(result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem)))
+    return replace(
+        result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
+    )
 
 
 def _criteria(scenario: Scenario) -> Criteria | None:
@@ -79,13 +98,16 @@ def _criteria(scenario: Scenario) -> Criteria | None:
 
 
 async def _conclude(
-    scenario: Scenario, runner: ScenarioRunner, recorder: SimulatedRecorder, problem: str
+    scenario: Scenario, runner: ScenarioRunner, recorder: SimulatedRecorder, problem: str, *, is_intact: bool
 ) -> RunVerdict:
+    """Return the verdict. A world that has violated an invariant is not `is_intact`, and runs no further."""
     steps = len(scenario.steps)
     recorder.begin()  # the lab may never have become healthy
     try:
         if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
             await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))
+        elif is_intact:  # the clients may not have had their first turn
+            await recorder.until_served(REQUEST_S)
     except InvariantViolation as error:
         recorder.history.add(StepsEnded(steps, f"after the last step: {error}", at_s=recorder.clock.now_s()))
     await recorder.finish()

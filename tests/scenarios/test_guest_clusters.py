@@ -42,7 +42,7 @@ def test_invalid_step_for_guest_cluster_is_refused_with_remedy(step: str, proble
         parse("x", f"{LAB}[[step]]\n{step}\n")
     (message,) = caught.value.problems
     assert problem in message
-    assert "; use " in message
+    assert "; use " in message or "; choose from: " in message
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from model.lab.scenario_file import Scenario
 from runs.verdict.judge import exit_status
 from runs.verdict.report import check_documents, detail_lines
 from sim.explore.trace import digest, trace
-from sim.scenario.run import run
+from sim.scenario.run import require_simulated, run
 
 
 @click.command("run")
@@ -63,8 +63,8 @@ def command(
 
     If you pass a lab file, it runs with a default scenario in which one host fails and then returns.
 
-    Exit status: 1 if a scenario fails; 3 if a file is missing; 6 if a file is invalid; 9 if nothing failed, but the
-    evidence is not enough to pass.
+    Exit status: 1 if a scenario fails; 2 if it has a fault that only a running lab has; 3 if a file is missing; 6 if a
+    file is invalid; 9 if nothing failed, but the evidence is not enough to pass.
 
     \b
     hvc sim run node-killed
@@ -79,6 +79,7 @@ def command(
         raise click.UsageError("--console takes one file and one seed, and cannot be combined with --json")
     lab = read_lab(lab_file) if lab_file else None  # the simulator runs none of its commands
     scenarios = [read_scenario(file, lab) for file in files]
+    require_simulated(*scenarios)
     if console and scenarios[0].nested is not None:
         raise click.UsageError("--console does not support guest clusters; use --facts instead")
     outcomes: set[JunitOutcome] = set()

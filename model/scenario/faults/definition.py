@@ -130,6 +130,11 @@ class Fault(ActionValue):
         return FaultLoss()
 
     @property
+    def not_simulated(self) -> str:
+        """Why only a running lab can do this, or ""."""
+        return ""
+
+    @property
     def may_end_quorum(self) -> bool:
         """False if the simulator must report any loss of quorum that follows it."""
         return True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import combinations, product
-from typing import Annotated, Final
+from typing import Annotated, ClassVar, Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
@@ -27,12 +27,20 @@ class GuestFault(Fault):
         "`minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.",
     ]
 
+    NEEDS_GUEST: ClassVar[bool] = False
+    """True if it acts on what only a VM with an image has."""
     NEEDS_QUORUM = True
     IN_CAMPAIGNS = False
 
     def _check_combination(self) -> None:
         if not self.vms:
             raise usage("no VM was named", "add VMs, or one of all, leader and minority")
+
+    @property
+    def not_simulated(self) -> str:
+        if not self.NEEDS_GUEST:
+            return ""
+        return f"{self.NAME} needs a guest operating system, which the simulator does not run"
 
     def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         return FaultLoss(FaultImpact.LASTING)
@@ -66,6 +74,7 @@ class SplitGuests(GuestFault, LinkFault):
 
     NAME = "split-guests"
     CATEGORIES = {NAME: "separate guests from the others, but not from clients"}
+    NEEDS_GUEST = True
     NEEDS_QUORUM = False
     SPEC = Spec("group", "guests split", {"vms": ["db1"]}, usage=("hvc guests split db1 db2", "hvc heal all guests"))
 
@@ -125,4 +134,5 @@ class KillApplications(GuestFault):
 
     NAME = "kill-app"
     CATEGORIES = {NAME: "kill the application in guests"}
+    NEEDS_GUEST = True
     SPEC = Spec("group", "guests kill-app", {"vms": ["db1"]}, usage=("hvc guests kill-app db1",))

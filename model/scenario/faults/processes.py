@@ -63,6 +63,13 @@ class ProcessFault(TargetedFault):
     def fits_nested_cluster(self) -> bool:
         return True
 
+    @property
+    def not_simulated(self) -> str:
+        freezes = "frozen" in (self.STATE_AFTER, self.STATES_BEFORE[0])
+        if self.target_kind is TargetKind.SWITCH or (freezes and self.target_kind is not TargetKind.NODE):
+            return f"the simulator cannot {self.NAME} {self.target}"
+        return ""
+
     def parts(self, cluster: ClusterDefinition) -> tuple[ProcessFault, ...]:
         """Return a fault for each process. `fault_domains` says when a site has the witness or the array."""
         nodes = [node.name for node in cluster.nodes]

@@ -132,7 +132,7 @@ def test_simulator_runs_no_command_and_no_script(tmp_path: Path, kind: str) -> N
         text = text.replace("Application", kind).replace(f'command_line = "touch {marker}', f'script_file = "{script}')
     file = tmp_path / "foreign.toml"
     file.write_text(f'{text}[verdict]\nverify = "touch {marker}"\n')
-    assert run(["sim", "run", str(file)]) == Exit.OK
+    assert run(["sim", "run", str(file)]) == Exit.INCONCLUSIVE  # it has a verdict, but no fault
     assert not marker.exists()
 
 

@@ -300,7 +300,7 @@ def test_coverage_merges_in_any_order_and_lists_gaps() -> None:
         backward.add(part)
     assert forward.as_json() == backward.as_json()
     lines = list(table(coverage_of((), ())))
-    assert any(line.startswith("faults") and "cut-bus" in line for line in lines)
+    assert any(line.startswith("faults") and "take-checkpoint" in line for line in lines)
     assert asdict(done[0]) == asdict(replace(run_one(CAMPAIGN, 1), cpu_s=done[0].cpu_s))
 
 
@@ -308,15 +308,15 @@ def test_coverage_merges_in_any_order_and_lists_gaps() -> None:
     ("never", "named"),
     [
         (set(), ["-"]),
-        ({"STOP then KILL", "STOP then WIPE"}, ["STOP then KILL, WIPE"]),
+        ({"stop then kill", "stop then wipe"}, ["stop then kill, wipe"]),
         (
-            {"KILL then WIPE", *(pair for pair in EVERY_PAIR if "INFECT" in pair or "FILL_DISK" in pair)},
-            ["every pair with INFECT, FILL_DISK", "KILL then WIPE"],
+            {"kill then wipe", *(pair for pair in EVERY_PAIR if "hold-path" in pair or "slow-off" in pair)},
+            ["every pair with hold-path, slow-off", "kill then wipe"],
         ),
         (
-            {f"{first} then KILL" for first in PAIRED},
+            {f"{first} then kill" for first in PAIRED},
             [
-                *(f"{first} then KILL" for first in PAIRED[:PAIR_LINES]),
+                *(f"{first} then kill" for first in PAIRED[:PAIR_LINES]),
                 f"and {len(PAIRED) - PAIR_LINES} more; --json names them all",
             ],
         ),

@@ -36,7 +36,7 @@ def buses_and_nodes(seed: int) -> list[ScheduledAction]:
 def test_nodes_join_while_buses_fail_and_recover(seed: int) -> None:
     verdict = run_history(PLAN, seed, buses_and_nodes(seed))
     assert verdict.ok, verdict.broken
-    assert verdict.faults["BUS_KILL"] > 0
+    assert verdict.faults["kill-bus"] > 0
 
 
 def test_checker_detects_node_that_is_never_admitted(monkeypatch: pytest.MonkeyPatch) -> None:
