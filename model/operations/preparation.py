@@ -132,6 +132,9 @@ async def _prepare_disk(
         is_move = not isinstance(operation, AddVhd)  # a disk that moves to a larger LUN would grow to fill it
         lun = await array.provide_local(blocks, exact=is_move)
         return PreparedOperation(luns.on_lun(operation, lun), lun, blocks, is_local=True)
+    needs_contents = isinstance(operation, luns.AddDisk | luns.AddVolume)
+    if skip_lun_check and not needs_contents and named is not None and named in sizes:
+        return PreparedOperation(operation, named, sizes[named])
     found = NOTHING_NEW
     if named is not None and needs_survey(cluster, sizes, named):
         found = await array.survey(named)

@@ -88,7 +88,7 @@ def test_watch_agrees_with_a_script_of_plain_docker_commands(folder: UserFolder)
     verdict = json.loads(folder.hvc("chaos", "--compose", "--watch", "--json", f"--workload={script}"))
     assert {check["outcome"] for check in verdict["checks"]} == {"passed"}, verdict
     kinds = {fault["kind"] for fault in verdict["faults"]}
-    assert kinds >= {"kill", "disconnect", "kill-array", "kill-bus"}
+    assert kinds >= {"kill", "disconnect", "kill-san", "kill-bus"}
     orders = {int(line.split()[0]) for line in (folder.path / "orders").read_text().splitlines()}
     foreign: set[int] = set()
     for record in read_history(folder.path / "chaos-watch.jsonl"):

@@ -54,7 +54,7 @@ def thresholds(lab: Lab) -> list[str]:
 def test_killed_chaos_ends_its_workload_and_heal_restores_the_thresholds(lab: Lab, tmp_path: Path) -> None:
     original = thresholds(lab)
     workload = f"--workload=echo $$ >{tmp_path}/pid; sleep 300 & sleep 300"
-    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", workload, once_status_has="  cut_"):
+    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", workload, once_status_has="  cut "):
         second = lab.run("chaos", "--minutes=0.001")
         assert second.returncode == Exit.REFUSED
         assert "is attacking" in second.stderr
@@ -70,7 +70,7 @@ def test_killed_chaos_ends_its_workload_and_heal_restores_the_thresholds(lab: La
 
 
 def test_heal_keeps_a_threshold_that_an_operator_has_set_since(lab: Lab) -> None:
-    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", once_status_has="  cut_"):
+    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", once_status_has="  cut "):
         lab.ok("set", "cluster", "failover_threshold=7")
     chosen = thresholds(lab)
     assert "failover_threshold" not in lab.ok("heal", "--all")
@@ -84,7 +84,7 @@ def test_next_run_undoes_the_faults_and_the_drain_of_a_killed_scenario(lab: Lab)
         assert json.loads(lab.ok("status", "--json"))["attack"]["running"]
     attack = json.loads(lab.ok("status", "--json"))["attack"]
     assert not attack["running"]
-    assert attack["changes"] == ["drain HyperV-2", "cut_array HyperV-2", "kill bus-A", "freeze HyperV-3"]
+    assert attack["changes"] == ["pause HyperV-2", "cut HyperV-2 array", "kill bus-A", "freeze HyperV-3"]
     done = lab.hvc("run", "--running", "next.toml")
     assert done.returncode == Exit.OK, done.stderr + done.stdout
     assert json.loads(lab.ok("status", "--json"))["attack"] is None
