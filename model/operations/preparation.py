@@ -17,6 +17,7 @@ from model.values import replace
 from . import luns
 from .cluster import NewCluster, SetQuorum
 from .definition import Operation
+from .storage import AddDisk, AddVolume
 from .vhds import AddVhd
 
 OperationToPrepare: TypeAlias = luns.LunOperation | SetQuorum | NewCluster
@@ -132,7 +133,7 @@ async def _prepare_disk(
         is_move = not isinstance(operation, AddVhd)  # a disk that moves to a larger LUN would grow to fill it
         lun = await array.provide_local(blocks, exact=is_move)
         return PreparedOperation(luns.on_lun(operation, lun), lun, blocks, is_local=True)
-    needs_contents = isinstance(operation, luns.AddDisk | luns.AddVolume)
+    needs_contents = isinstance(operation, AddDisk | AddVolume)
     if skip_lun_check and not needs_contents and named is not None and named in sizes:
         return PreparedOperation(operation, named, sizes[named])
     found = NOTHING_NEW
