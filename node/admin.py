@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from typing import Final, Protocol, TypeVar
 
 import grpc
@@ -28,7 +28,7 @@ from model.errors import Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT
 from model.history.recorded import RecordedFact, from_lines
-from model.status.view import RunView, View
+from model.status.view import InjectedFaultView, RunView, View
 from model.storage.scsi import Transport
 from model.values import replace
 from node.vm.qemu.process import QemuProgram
@@ -40,6 +40,7 @@ from .core.interface.requests import MAX_REQUEST_ID, Request
 from .core.requests.dispatch import outcome_of
 from .core.requests.rehearsal import Rehearsal
 from .core.requests.requests import NO_LEADER
+from .core.vm.health import InjectedFaults
 from .net.link_faults import LinkFaults
 from .state.fact_log import FactLog, NumberedFact
 
@@ -82,6 +83,11 @@ class Vms(Protocol):
     def ports(self, group: str, fencing_token: FencingToken) -> tuple[int, ...]: ...
 
     def qemu(self, group: str, fencing_token: FencingToken) -> QemuProgram | None: ...
+
+    def injected(self, group: str, fencing_token: FencingToken) -> InjectedFaults | None: ...
+
+    @property
+    def latest_faults(self) -> Iterable[InjectedFaultView]: ...
 
 
 class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
@@ -148,12 +154,15 @@ class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
             rejected_messages=tuple(rejected.items()),
             oldest_command_us=self._oldest_command_us(),
             link_table_version=self._link_faults.table.version,
+            injected=tuple(self._vms.latest_faults),
         )
 
     def _completed_run(self, run: RunView) -> RunView:
         qemu = self._vms.qemu(run.group, run.fencing_token)
+        injected = self._vms.injected(run.group, run.fencing_token)
         return replace(
             run,
+            broken=injected is not None and injected.is_broken,
             address=self._vms.address(run.group, run.fencing_token) or "",
             check_address=self._vms.check_address(run.group, run.fencing_token),
             guest_heartbeat=None if qemu is None else qemu.heartbeat,

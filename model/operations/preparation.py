@@ -9,19 +9,19 @@ from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import MAX_LUNS, LunId
-from model.errors import Exit, Failure
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, LunId
+from model.errors import Exit, Failure, find
 from model.status.lun_survey import LunKind, LunSurvey
 from model.values import replace
 
 from . import luns
 from .cluster import NewCluster, SetQuorum
 from .definition import Operation
-from .storage import AddDisk, AddVolume
+from .storage import AddDisk, AddVolume, GrowVolume, blocks_of
 from .vhds import AddVhd
 
-OperationToPrepare: TypeAlias = luns.LunOperation | SetQuorum | NewCluster
-"""The operations that `prepare` may change."""
+OperationToPrepare: TypeAlias = luns.LunOperation | SetQuorum | NewCluster | GrowVolume
+"""The operations for which `prepare` does anything."""
 NOTHING_NEW: Final = LunSurvey(LunKind.BLANK)
 """Stands for the contents of a LUN that is new, or about which the leader decides."""
 
@@ -48,6 +48,9 @@ class LunProvider(Protocol):
     async def provide_local(self, blocks: int, *, exact: bool) -> LunId:
         """Return an empty LUN for a disk on a host's drive or a share, of at least or `exact`ly `blocks`."""
 
+    async def grow(self, lun: LunId, blocks: int) -> None:
+        """Give an existing LUN more blocks."""
+
 
 class PreparedOperation(NamedTuple):
     """An operation that can be sent, and the LUN that was provided for it.
@@ -67,11 +70,11 @@ class PreparedOperation(NamedTuple):
 
 
 async def prepare(
-    operation: Operation, cluster: ClusterDefinition, array: LunProvider, *, skip_lun_check: bool = False
+    operation: Operation, cluster: ClusterDefinition, array: LunProvider, *, unchecked: Container[int] = ()
 ) -> PreparedOperation:
     """Measure, survey and create the LUNs that an operation needs, and return the operation with what was found.
 
-    Raises Failure if the operation is invalid or would overwrite data. With `skip_lun_check`, that data is left to the
+    Raises Failure if the operation is invalid or would overwrite data. The data on the `unchecked` LUNs is left to the
     nodes' own guard. They have none for a witness, so its LUN is always checked.
     """
     if isinstance(operation, NewCluster) and not operation.no_storage:
@@ -79,7 +82,9 @@ async def prepare(
     if isinstance(operation, SetQuorum) and operation.witness.startswith("disk"):
         return await _prepare_witness(operation, cluster, array)
     if isinstance(operation, luns.LunOperation):
-        return await _prepare_disk(operation, cluster, array, skip_lun_check=skip_lun_check)
+        return await _prepare_disk(operation, cluster, array, unchecked)
+    if isinstance(operation, GrowVolume):
+        return await _prepare_growth(operation, cluster, array)
     return PreparedOperation(operation)
 
 
@@ -94,6 +99,21 @@ def free_lun(existing: Container[int]) -> LunId:
         if number not in existing:
             return LunId(number)
     raise Failure(Exit.REFUSED, "the array has no LUN left", "see `hvc get lun`", code="no-space")
+
+
+def not_presented(lun: LunId) -> Failure:
+    """Return the error for a LUN that the cluster's nodes cannot see."""
+    return Failure(Exit.REFUSED, f"LUN {lun} is not presented to this cluster's nodes", "see `hvc get lun`")
+
+
+async def _prepare_growth(operation: GrowVolume, cluster: ClusterDefinition, array: LunProvider) -> PreparedOperation:
+    operation.check()
+    volumes = {volume.name: volume for volume in cluster.volumes}
+    lun = volumes[find("shared volume", operation.volume, volumes)].lun
+    blocks = blocks_of(operation.size, BLOCK_BYTES)
+    if blocks > array.sizes().get(lun, 0):
+        await array.grow(lun, blocks)
+    return PreparedOperation(operation)
 
 
 async def _with_addable_luns(operation: NewCluster, array: LunProvider) -> NewCluster:
@@ -120,7 +140,7 @@ async def _prepare_witness(operation: SetQuorum, cluster: ClusterDefinition, arr
 
 
 async def _prepare_disk(
-    operation: luns.LunOperation, cluster: ClusterDefinition, array: LunProvider, *, skip_lun_check: bool
+    operation: luns.LunOperation, cluster: ClusterDefinition, array: LunProvider, unchecked: Container[int]
 ) -> PreparedOperation:
     operation.check()
     sizes = array.sizes()
@@ -134,12 +154,12 @@ async def _prepare_disk(
         lun = await array.provide_local(blocks, exact=is_move)
         return PreparedOperation(luns.on_lun(operation, lun), lun, blocks, is_local=True)
     needs_contents = isinstance(operation, AddDisk | AddVolume)
-    if skip_lun_check and not needs_contents and named is not None and named in sizes:
+    if not needs_contents and named is not None and named in sizes and named in unchecked:
         return PreparedOperation(operation, named, sizes[named])
     found = NOTHING_NEW
     if named is not None and needs_survey(cluster, sizes, named):
         found = await array.survey(named)
-        if not skip_lun_check:
+        if named not in unchecked:
             luns.require_no_overwrite(operation, named, found, cluster)
     lun = await array.provide(named, blocks)
     if named is None:

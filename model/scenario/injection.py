@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
-from model.cluster.vocabulary import ResourceState
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import MAX_LUNS, ResourceState
 from model.errors import Exit, Failure
 from model.scenario.actions import Submit
 from model.status.view import VolumeView
 
 from .actions import Action
-from .faults import PartitionNodes
+from .faults import Fault, LinkFault, PartitionNodes, PresentLun, ProcessFault
 from .targets import A_FOLLOWER, HOLDER, LEADER, OWNER_OF
 
 ROLE_TIMEOUT_S: Final = 50
@@ -70,6 +71,53 @@ class NodeRoles:
         for name in action.side:  # a side has as many nodes as it lists, even if one node has two of the roles
             side.append(self.node(name, taken=side))
         return PartitionNodes(tuple(side))
+
+
+def owed_repairs(fault: Fault, cluster: ClusterDefinition) -> tuple[Fault, ...]:
+    """Return the parts of a fault's repair. Processes and links have none, because their state shows what to repair."""
+    repair = fault.repair()
+    if repair is None or isinstance(repair, ProcessFault | LinkFault):
+        return ()
+    return repair.parts(cluster)
+
+
+class OwedRepairs:
+    """The `owed_repairs` of the faults that an injector has injected. Those that need quorum come last."""
+
+    def __init__(self) -> None:
+        self._repairs: list[Fault] = []
+
+    def __bool__(self) -> bool:
+        return bool(self._repairs)
+
+    def __iter__(self) -> Iterator[Fault]:
+        return iter(sorted(self._repairs, key=lambda repair: repair.NEEDS_QUORUM))
+
+    def add(self, fault: Fault, cluster: ClusterDefinition) -> None:
+        """Remember how to repair a fault."""
+        self._repairs += [repair for repair in owed_repairs(fault, cluster) if repair not in self._repairs]
+
+    def settle(self, fault: Fault, cluster: ClusterDefinition) -> None:
+        """Forget the repairs that an injected fault has made."""
+        made = fault.parts(cluster)
+        self._repairs = [repair for repair in self._repairs if repair not in made]
+
+    def unchecked_luns(self, submit: Submit) -> Collection[int]:
+        """Return the LUNs that a step leaves to the nodes. A scenario hides a LUN to see what the cluster does."""
+        if submit.skip_lun_check:
+            return range(MAX_LUNS)
+        return [repair.lun for repair in self._repairs if isinstance(repair, PresentLun)]
+
+
+def stopped_by(action: Action) -> str:
+    """Return the group that an action may leave unable to serve until an operator starts it, or ""."""
+    match action:
+        case Submit(op.RemoveVm(name) | op.RemoveGroup(name) | op.Offline(name)):
+            return name
+        case Submit(op.PowerVm(vm, "shut-down" | "turn-off" | "save" | "pause")):
+            return vm
+        case _:
+            return ""
 
 
 def readmissions(

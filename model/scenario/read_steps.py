@@ -42,6 +42,7 @@ _FAULT_KEYS: Final = ("target", "direction", "side", "link")
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
 _CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered", "logged")
+_NAMING_KEYS: Final = frozenset({"target", "side", "vm", "vms", "via", "expect", "node", *_VM_LISTS, *_NODE_LISTS})
 _EVENT_IDS: Final = frozenset(kind.event_id for kind in FactKind if kind.event_id)
 _OF_ONLINE: Final = ("lun", "migration", "storage_migration")
 """Conditions on the VMs in `online`."""
@@ -181,7 +182,7 @@ def read_steps(top: Table, hosts: LabNames, nested: LabNames | None) -> tuple[Sc
         hosts = replace(hosts, vms=tuple(dict.fromkeys((*hosts.vms, *added))))
     steps: list[ScenarioStep] = []
     for table in tables:
-        steps.append(_read_step(table, hosts, nested))
+        steps.append(_read_step(_in_lab_spelling(table, hosts, nested), hosts, nested))
         hosts = hosts.after(steps[-1].action)
     _check_times(tables, steps)
     return tuple(steps)
@@ -207,6 +208,35 @@ def _with_schema(step: Table) -> Table:
         if name in step and not any(name in key.aliases for key in own.values()):
             own.setdefault(name, Key(object))
     return Table(step.report, step.path, step.values, {**own, **STEP_KEYS})
+
+
+def _in_lab_spelling(step: Table, hosts: LabNames, nested: LabNames | None) -> Table:
+    """Return a step with the lab's own spelling of each name. As in a command, names are case-insensitive."""
+    names = [*_processes(hosts.definition), *hosts.domains]
+    for cluster in filter(None, (hosts, nested)):
+        names += [*cluster.nodes, *cluster.vms, *(OWNER_OF + vm for vm in cluster.vms)]
+    spellings = {name.lower(): name for name in names}
+
+    def spelled(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: spelled(item) if key in _NAMING_KEYS else item for key, item in value.items()}
+        if isinstance(value, list):
+            return list(map(spelled, value))
+        if isinstance(value, str) and value not in names:
+            return spellings.get(value.lower(), value)
+        return value
+
+    values = spelled(dict(step.values))
+    if "name" in values and _names_node_or_group(step):
+        values["name"] = spelled(values["name"])
+    return Table(step.report, step.path, values, step.keys)
+
+
+def _names_node_or_group(step: Table) -> bool:
+    """Return True if the key `name` of a step refers to an existing node or group."""
+    kind = _KINDS.get(str(step.values.get("do")))
+    existing = (op.Ref.NODE, op.Ref.VM, op.Ref.GROUP, op.Ref.ANY_GROUP, op.Ref.GROUP_OR_RESOURCE)
+    return kind is not None and any(field.name == "name" and field.ref in existing for field in kind.fields())
 
 
 def _do_of(step: Table) -> str:
@@ -285,6 +315,8 @@ def _read_action(step: Table, kind: ActionKind, names: LabNames, nested: LabName
             _refuse_for_nested(step, name_of(kind))
     if nested and isinstance(action.operation, op.RestoreCheckpoint) and action.operation.vm in nested.nodes:
         step.invalid("vm", action.operation.vm, "use another VM, because a restored guest node forgets its votes")
+    if nested and kind in (op.RemoveVm, op.RenameVm) and set(action.names(op.Ref.VM, op.Ref.GROUP)) & set(nested.nodes):
+        step.error("do", f"`{name_of(kind)}` does not apply to a node of a guest cluster", "use another VM")
     _check_operation(step, action, names)
     return action
 

@@ -10,6 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from model.errors import Exit, Failure
+from model.operations.definition import UNKNOWN_OUTCOME
+
 from .actions import Submit
 from .scenario import ANY_REPLY, OK, ScenarioStep
 
@@ -24,6 +27,11 @@ class RequestReply:
     code: str
     text: str = ""
 
+    @property
+    def is_refusal(self) -> bool:
+        """True if the operation has certainly not started. With the code "failed", it has."""
+        return self.code not in (OK, "failed", NO_REPLY, *UNKNOWN_OUTCOME)
+
     def matches(self, expected: str) -> bool:
         """Return True if `expected` is the code, or a phrase of several words from the reason for a refusal."""
         return expected == self.code or (self.code != OK and " " in expected and expected in self.text)
@@ -31,6 +39,12 @@ class RequestReply:
     def __str__(self) -> str:
         outcome = {OK: "succeeded", NO_REPLY: "got no reply"}.get(self.code, f"was refused with the code {self.code!r}")
         return f"{outcome} ({self.text})" if self.text else outcome
+
+
+def unsent_reply(error: Failure) -> RequestReply:
+    """Return the result of a request that the lab has not sent, because it could not prepare the operation."""
+    has_no_answer = error.status in (Exit.UNREACHABLE, Exit.TIMEOUT) and not error.code
+    return RequestReply(NO_REPLY if has_no_answer else error.reported_code, str(error))
 
 
 PollReply: TypeAlias = Callable[[], RequestReply | None]

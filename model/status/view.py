@@ -214,6 +214,15 @@ class RunView(Value):
     guest_heartbeat: GuestHeartbeat | None = None  # only a real VM has a guest agent
     suspended: bool = False  # an operator has paused the VM
     check_address: str = ""  # where the VM answers the client check; a guest node has another `address`
+    broken: bool = False  # from the shell: an injected fault is in force in the VM
+
+
+class InjectedFaultView(Value):
+    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`."""
+
+    group: str
+    fault: str
+    wall_us: int
 
 
 class VolumeView(Value):
@@ -269,6 +278,7 @@ class View(Value):
     unanswering: tuple[NodeId, ...] = ()  # set only on the leader: followers that send heartbeats but no replies
     core: CoreGroups = CoreGroups()
     votes_will_change: bool = False  # set only on the leader: the voter set does not fit the membership yet
+    injected: tuple[InjectedFaultView, ...] = ()  # from the shell: the latest faults of VMs in this process
 
     @property
     def voters(self) -> set[NodeId]:

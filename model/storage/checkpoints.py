@@ -5,7 +5,7 @@ A checkpoint has the VM's settings, and pins one layer of each of its disks. It 
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Final
 
 from model.cluster.vm import Vm
@@ -103,14 +103,7 @@ class CheckpointTree(Value):
         It may be that checkpoint itself. A restore keeps what was written before it.
         """
         parents = {checkpoint.id: checkpoint.parent for checkpoint in self.checkpoints}
-        ancestors = {NO_CHECKPOINT}
-        current = self.current
-        while current not in ancestors:
-            ancestors.add(current)
-            current = parents.get(current, NO_CHECKPOINT)
-        while checkpoint_id not in ancestors:
-            checkpoint_id = parents.get(checkpoint_id, NO_CHECKPOINT)
-        return checkpoint_id
+        return common_ancestor(parents, self.current, checkpoint_id)
 
     def subtree(self, root: Checkpoint) -> tuple[Checkpoint, ...]:
         """Return a checkpoint and its descendants."""
@@ -141,3 +134,14 @@ class CheckpointTree(Value):
                 successors[checkpoint.id] = checkpoint.id
                 kept.append(replace(checkpoint, parent=parent))
         return CheckpointTree(tuple(kept), successors[self.current])
+
+
+def common_ancestor(parents: Mapping[int, int], one: int, other: int) -> int:
+    """Return the id of the latest checkpoint from which two checkpoints descend, or 0. It may be one of them."""
+    ancestors = {NO_CHECKPOINT}
+    while one not in ancestors:
+        ancestors.add(one)
+        one = parents.get(one, NO_CHECKPOINT)
+    while other not in ancestors:
+        other = parents.get(other, NO_CHECKPOINT)
+    return other

@@ -7,15 +7,19 @@ called from inside any method, so they must only queue an event. Call all method
 from __future__ import annotations
 
 import asyncio
+import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping
 from typing import Final
 
 from model.cluster.vocabulary import FencingToken, PathName
+from model.status.view import InjectedFaultView
+from model.storage.damage import CAUGHT
 from node.core.disk.interface import PathAllowed
 from node.core.interface.disk_tasks import DiskInstruction, DiskNews
 from node.core.interface.effects import StartVm
 from node.core.interface.events import PathChanged
-from node.core.vm.health import InjectedFaults
+from node.core.vm.health import HALT, InjectedFaults
 from node.core.vm.interface import (
     Boot,
     Continue,
@@ -42,6 +46,7 @@ from .virtual_machine import VirtualMachine
 
 MAX_VMS: Final = 256
 """Limit on concurrent VMs per node, equal to the maximum number of LUNs."""
+MAX_LATEST_FAULTS: Final = 32
 
 
 class VmHost:
@@ -68,6 +73,8 @@ class VmHost:
         `programs` maps VM names to the programs that run in them. A host needs `qemu_files` to run real VMs.
         """
         self.qemu_files = qemu_files
+        self.latest_faults: deque[InjectedFaultView] = deque(maxlen=MAX_LATEST_FAULTS)
+        """A watch reads them, because a VM that has crashed shows no cause."""
         self._programs = dict(programs or {})
         self.on_paused = on_paused
         self._placement = placement
@@ -211,6 +218,8 @@ class VmHost:
         found = [machine for key, machine in sorted(self._machines.items()) if key[0] == group]
         for machine in found:
             machine.inject_fault(fault)
+        if found and fault not in (CAUGHT, HALT):  # these are only parts of other faults
+            self.latest_faults.append(InjectedFaultView(group, fault, time.time_ns() // 1000))
         return bool(found)
 
     def why_no_effect(self, group: str, fault: str) -> str:

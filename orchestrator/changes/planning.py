@@ -66,6 +66,9 @@ class _PlannedLuns:
     async def provide_local(self, blocks: int, *, exact: bool) -> LunId:
         return await self.provide(None, blocks)
 
+    async def grow(self, lun: LunId, blocks: int) -> None:
+        """Do nothing. A LUN's size is a key of its own in the lab file, with a step of its own."""
+
 
 class Planning:
     """The steps that one cluster has accepted so far, and the VMs that they shut down."""

@@ -209,6 +209,8 @@ def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], sche
     omits = list(dict.fromkeys(schedule.omitted))
     if with_checkpoints := [group.name for group in start[0].groups if group.checkpoints]:
         omits.append(f"the earlier checkpoints of {listed(with_checkpoints)}")
+    if run.criteria.watch and not run.criteria.workload:  # a workload is run again, in place of the steps
+        omits.append("any operation, wipe or start option, which a watch does not record")
     unmet = [check.name for check in verdict.problems]
     if ACCOUNTED in unmet:
         omits.append("the unknown cause of an outage")

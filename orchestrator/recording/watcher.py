@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from model import operations as op
@@ -13,15 +14,16 @@ from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
-from model.scenario.actions import Submit
-from model.scenario.faults import CutGuestPower, KillProcess
+from model.scenario.actions import Submit, describe_action
+from model.scenario.faults import BreakVm, CutGuestPower, KillProcess
+from model.status.view import InjectedFaultView
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
 from runs.recording.schedule import FaultSchedule
-from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
+from runs.recording.visible_faults import VisibleFault, broken_vm, link_fault, nested_node_fault, stopped_group
 from runs.verdict import records as rec
-from runs.verdict.timeline import GUEST_NODE
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
 from .cluster_evidence import ClusterEvidence
@@ -44,6 +46,7 @@ class FaultWatcher:
         self._ended_us: dict[str, int] = {}  # by the text of the fault
         self._instances: dict[str, str] = {}
         self._known_resets: set[tuple[str, str]] = set()
+        self._known_vm_faults: set[InjectedFaultView] = set()
         self._polling = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
 
@@ -104,6 +107,7 @@ class FaultWatcher:
             visible = {fault.text: fault for fault in self._visible(members)}
             await self._begin_missed_restarts(members)
             self._begin_power_cut()
+            self._record_vm_faults()
             new = [fault for text, fault in visible.items() if text not in self._active]
             for text, (_, fault) in list(self._active.items()):
                 if text not in visible and not any(fault.is_ended_by(other) for other in new):
@@ -165,6 +169,7 @@ class FaultWatcher:
                 yield link_fault(snapshot.definition, rule)
             if cluster.number != rec.HOSTS:
                 yield from _guest_node_faults(cluster)
+            yield from _broken_vms(cluster)
             for followed in cluster.clients.groups.values():
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
@@ -191,6 +196,26 @@ class FaultWatcher:
         if reset and criteria is not None and criteria.watch and cut.text not in self._active:
             self._begin(cut)
 
+    def _record_vm_faults(self) -> None:
+        """Record what other programs have injected into VMs. A scenario records its own steps of this kind."""
+        criteria = self._recorder.timeline.began.criteria
+        if criteria is None or not criteria.watch:
+            return
+        for cluster in self._recorder.clusters:
+            injected = chain.from_iterable(reply.injected for reply in cluster.snapshot.replies.values())
+            for found in sorted(set(injected) - self._known_vm_faults, key=lambda found: found.wall_us):
+                self._known_vm_faults.add(found)
+                if found.wall_us >= self._began_us:
+                    self._record_vm_fault(found, cluster.snapshot.definition)
+
+    def _record_vm_fault(self, found: InjectedFaultView, cluster: ClusterDefinition) -> None:
+        step = BreakVm(found.group, found.fault)
+        age_s = max(0, wall_clock_us() - found.wall_us) / US_PER_S
+        self._recorder.say(describe_action(step), age_s)
+        self._recorder.record_step(step, cluster, age_s=age_s)
+        self.schedule.catch_up()
+        self.schedule.action(step)
+
     def _begin(self, fault: VisibleFault, age_s: float = 0.0, key: str = "") -> None:
         """Record a fault. `key` is the text under which `_visible` yields it, if that differs."""
         self._recorder.say(fault.text, age_s)
@@ -202,10 +227,10 @@ class FaultWatcher:
         )
         self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()
-        dies_with_host = fault.kind == GUEST_NODE and len(self._active) > 1
+        is_consequence = fault.kind == BROKEN_VM or (fault.kind == GUEST_NODE and len(self._active) > 1)
         if fault.step is not None:
             self.schedule.action(fault.step)
-        elif not dies_with_host:
+        elif not is_consequence:
             self.schedule.omitted.append(f"the fault '{fault.text}'")
 
     def _end(self, text: str) -> None:
@@ -219,8 +244,14 @@ class FaultWatcher:
 
     def _notice_recovery(self) -> None:
         clusters = self._recorder.clusters
-        if not self._active:
-            self._recorder.notice_recovery(lambda: not any(cluster.snapshot.unhealthy() for cluster in clusters))
+        self._recorder.notice_recovery(lambda: not any(cluster.snapshot.unhealthy() for cluster in clusters))
+
+
+def _broken_vms(cluster: ClusterEvidence) -> Iterator[VisibleFault]:
+    for reply in cluster.snapshot.replies.values():
+        for run in reply.runs:
+            if run.broken and (group := cluster.clients.named(run.group)) is not None:
+                yield broken_vm(group)
 
 
 def _guest_node_faults(cluster: ClusterEvidence) -> Iterator[VisibleFault]:

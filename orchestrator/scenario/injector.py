@@ -38,7 +38,7 @@ from model.scenario.faults import (
     StartProcess,
     ThawProcess,
 )
-from model.scenario.injection import ROLE_TIMEOUT_S, NodeRoles, NoSuchRole, readmissions
+from model.scenario.injection import ROLE_TIMEOUT_S, NodeRoles, NoSuchRole, OwedRepairs, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.scenario.targets import LEADER, OWNER_OF, is_role
@@ -90,8 +90,7 @@ class LabFaultInjector:
         self._tasks: set[asyncio.Task[Any]] = set()
         self.application: ApplicationUnderTest | None = None
         """It is set while a user's client knows the guests' members and leader."""
-        self._repairs: list[Fault] = []
-        """The repairs that are owed, besides those of processes and links."""
+        self.owed = OwedRepairs()
         self._has_paused_node = False
         self._owns_links = False
         """Whether a step has acted on links. If none has, the faults that the lab already had are kept."""
@@ -220,9 +219,7 @@ class LabFaultInjector:
         """Pass a fault with resolved targets to its handler. `owner` is the node of the VM that it targets, if any."""
         cluster = self._driver.definition
         self._owns_links |= isinstance(fault, LinkFault)
-        repair = fault.repair()
-        if repair is not None and not isinstance(repair, ProcessFault | LinkFault):
-            self._repairs += repair.parts(cluster)
+        self.owed.add(fault, cluster)
         await self._before(fault)
         scale = cluster.properties.time_scale
         try:
@@ -237,7 +234,7 @@ class LabFaultInjector:
             raise Failure(Exit.NOT_FOUND, error.text, error.remedy) from None
         if result.changed:
             self._effects += 1
-        self._repairs = [owed for owed in self._repairs if owed not in fault.parts(cluster)]
+        self.owed.settle(fault, cluster)
         await self._after(fault)
 
     async def _before(self, action: Action) -> None:
@@ -282,7 +279,7 @@ class LabFaultInjector:
         self._has_paused_node |= submit.kind is op.Pause
         at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
         await self._before(submit)
-        request = await self.requests.prepared(submit, at)
+        request = await self.requests.prepared(submit, at, self.owed.unchecked_luns(submit))
         self._last_request = self._later(self._reply(submit.operation, request), "a step's request")
         if at is not None and submit.kind in (op.Stop, op.Shutdown):
             self._leaving[self._driver.definition.node_name(at)] = self._last_request
@@ -313,8 +310,8 @@ class LabFaultInjector:
         await asyncio.gather(*(self._change_process(StartProcess(name)) for name in sorted(starting)))
         if self._owns_links and not can_heal:
             await self._apply(HealLinks())
-        for repair in sorted(dict.fromkeys(self._repairs), key=lambda owed: owed.NEEDS_QUORUM):
-            with suppress(Failure):  # it stays owed, and the lab's health or the run's claim shows that
+        for repair in self.owed:
+            with suppress(Failure):  # it stays owed, which fails the recovery, and the run's claim keeps it
                 await self._apply(repair)
         return set(starting)
 

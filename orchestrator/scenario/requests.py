@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Container
 from contextlib import suppress
 from itertools import count
 from typing import Final
@@ -11,17 +11,17 @@ from typing import Final
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.errors import Exit, Failure
-from model.operations.definition import UNKNOWN_OUTCOME
 from model.operations.preparation import OperationToPrepare, PreparedOperation
 from model.scenario.actions import Submit
-from model.scenario.injection import RETRIED_CODES
-from model.scenario.replies import NO_REPLY, RequestReply
+from model.scenario.injection import RETRIED_CODES, stopped_by
+from model.scenario.replies import NO_REPLY, RequestReply, unsent_reply
 from model.scenario.scenario import OK
+from model.storage.checkpoints import common_ancestor
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.operate.faults import injection
 from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
-from orchestrator.operate.storage import checkpoints, luns
+from orchestrator.operate.storage import checkpoints, local_luns, luns
 from orchestrator.operate.storage.preparation import LabPreparation
 from orchestrator.operate.storage.vm_disk import find_vm
 from orchestrator.operate.vms.vm import state
@@ -32,7 +32,6 @@ from .lab import LUN_BYTES
 
 _CODES: Final = {Exit.USAGE: "invalid", Exit.NOT_FOUND: "unknown-name"}
 """The codes for the failures that the lab finds before it sends an operation."""
-_MAY_HAVE_STARTED: Final = frozenset({OK, "failed", NO_REPLY, *UNKNOWN_OUTCOME})
 
 
 def _reply_for(error: Failure) -> RequestReply:
@@ -56,20 +55,20 @@ class StepRequests:
         self.recorder: RunRecorder | None = None
         """Learns which writes a step gives up on purpose."""
 
-    async def prepared(self, submit: Submit, at: NodeId | None) -> Awaitable[RequestReply]:
-        """Do the lab's part of an operation, such as creating a LUN. Return the rest, which sends it to `at`."""
+    async def prepared(self, submit: Submit, at: NodeId | None, unchecked: Container[int]) -> Awaitable[RequestReply]:
+        """Do the lab's part of an operation, as `prepare` describes it. Return the rest, which sends it to `at`."""
         operation = submit.operation
         try:
             operation.check()
             if isinstance(operation, OperationToPrepare):
                 snapshot = await self._observer.poll_all()
                 preparation = LabPreparation(self._observer, snapshot, min_blocks=LUN_BYTES // BLOCK_BYTES)
-                prepared = await preparation.run(operation, skip_lun_check=submit.skip_lun_check)
+                prepared = await preparation.run(operation, unchecked=unchecked)
                 return self._send_prepared(prepared, at, retry=submit.retry)
-            if isinstance(operation, op.RemoveVm | op.RemoveGroup | op.Offline) and self.recorder is not None:
-                await self.recorder.read_back_before_stop(operation.name)
+            if stopped_by(submit) and self.recorder is not None:
+                await self.recorder.read_back_before_stop(stopped_by(submit))
         except Failure as error:
-            return asyncio.sleep(0, _reply_for(error))
+            return asyncio.sleep(0, unsent_reply(error))
         if isinstance(operation, op.Stop | op.Shutdown):
             return reply_to(self._stop(operation, at))
         if isinstance(operation, op.RestoreCheckpoint):
@@ -83,12 +82,19 @@ class StepRequests:
 
     async def _send_prepared(self, prepared: PreparedOperation, at: NodeId | None, *, retry: bool) -> RequestReply:
         reply = await self._send(prepared.operation, at, retry=retry)
-        if reply.code not in _MAY_HAVE_STARTED:
+        if reply.is_refusal:
             with suppress(Failure):  # the array is down
                 await luns.undo(self._observer, prepared)
         return reply
 
     async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
+        reply = await self._request(operation, at, retry=retry)
+        if reply.code == OK and isinstance(operation, local_luns.VacatingOperation):
+            with suppress(Failure):  # the next removal of a disk withdraws them
+                await local_luns.withdraw(self._observer)
+        return reply
+
+    async def _request(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
         if not retry:
             return await reply_to(OutgoingRequest(self._observer, operation, at).once())
         loop, nodes = asyncio.get_running_loop(), self._observer.driver.definition.nodes
@@ -104,15 +110,8 @@ class StepRequests:
         """Return the id of the latest ancestor of both the VM's disks and the checkpoint to restore, or 0."""
         vm = await state(self._observer, find_vm(self._observer, operation.vm).name)
         parents = {checkpoint.id: checkpoint.parent for checkpoint in vm.checkpoints}
-        current = vm.current_checkpoint
-        target = (await checkpoints.lookup(self._observer, vm.name, operation.name)).id
-        ancestors = {0}
-        while current not in ancestors:
-            ancestors.add(current)
-            current = parents.get(current, 0)
-        while target not in ancestors:
-            target = parents.get(target, 0)
-        return target
+        target = await checkpoints.lookup(self._observer, vm.name, operation.name)
+        return common_ancestor(parents, vm.current_checkpoint, target.id)
 
     async def _kept_records(self, vm: str, checkpoint: int) -> int:
         """Return the length of a VM's journal in a checkpoint. Raises Failure."""
@@ -125,7 +124,7 @@ class StepRequests:
     ) -> RequestReply:
         """Send a restore, and record that it discards the writes after `records`, or after `checkpoint` if None."""
         reply = await self._send(operation, at, retry=retry)
-        if self.recorder is None or reply.code not in _MAY_HAVE_STARTED:
+        if self.recorder is None or reply.is_refusal:
             return reply
         group = self.recorder.group(operation.vm)
         if group is None:

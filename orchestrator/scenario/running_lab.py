@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import reduce
+from itertools import chain
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.lab.lab import LAB_TIME_SCALE
-from model.scenario.actions import Action, describe_action
-from model.scenario.faults import PartitionNodes, RepairAll
+from model.scenario.actions import Action
+from model.scenario.faults import Fault, PartitionNodes, RepairAll
 from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
@@ -49,6 +50,10 @@ class RunningScenarioLab:
         for cluster in self._clusters:
             await cluster.injector.end()
 
+    @property
+    def owed_repairs(self) -> list[Fault]:
+        return list(chain.from_iterable(cluster.injector.owed for cluster in self._clusters))
+
     async def inject(self, action: Action) -> Injection:
         nested = (cluster for cluster in self._clusters[1:] if targets_nested(action, cluster.driver.definition))
         cluster = next(nested, self._clusters[0])
@@ -68,18 +73,11 @@ class RunningScenarioLab:
         recorder = self._judged.recorder
         if recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
             await recorder.poll()  # the new owners must be known before a lost host returns
+        began_s = self.clock.now_s()
+        await self._inject(cluster, action)
+        recorder.record_step(action, cluster.driver.definition, age_s=self.clock.now_s() - began_s)
         if is_watched(action):
-            await self._inject(cluster, action)
             await self._judged.watcher.poll()
-            return
-        impact = action.takes_away(cluster.driver.definition).impact
-        fault = recorder.begin_fault(action.category, describe_action(action), impact)
-        try:
-            await self._inject(cluster, action)
-        except Failure as error:
-            recorder.end_fault(fault, no_effect=error.text)
-            raise
-        recorder.end_fault(fault)
 
     async def _inject(self, cluster: ClusterUnderTest, action: Action) -> None:
         await cluster.injector.inject(action)

@@ -13,9 +13,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
+from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
+from model.scenario.actions import Action, describe_action
 from model.scenario.criteria import Criteria
-from model.scenario.faults import FaultImpact
+from model.scenario.faults import Fault, FaultImpact, RepairAll
+from model.scenario.injection import owed_repairs
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
 from runs.clock import Clock, ShownWait
@@ -28,6 +31,7 @@ from runs.verdict.timeline import RunTimeline
 from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
+from .visible_faults import is_watched
 
 POLL_S: Final = 0.5
 """How often a recorder looks at each cluster."""
@@ -79,6 +83,7 @@ class Recorder(ABC):
         self._options = options
         self._progress = progress
         self._fault_numbers = itertools.count(1)
+        self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
 
     # What each world provides
 
@@ -181,14 +186,34 @@ class Recorder(ABC):
         """Record a `FaultEnded` for the moment `age_s` ago."""
         self.history.add(rec.FaultEnded(number, no_effect, at_s=self.clock.now_s() - age_s))
 
-    def notice_recovery(self, is_healthy: Callable[[], bool]) -> None:
-        """Record that the lab is healthy again, so that old faults do not account for a new outage.
+    def record_step(self, action: Action, cluster: ClusterDefinition, *, age_s: float = 0.0) -> None:
+        """Record a fault or operation that was injected `age_s` ago, unless it shows in the state of the lab.
 
-        Call it while no fault is in force.
+        A fault with `owed_repairs` is in force until a later step makes those. Any other has ended.
         """
+        if isinstance(action, Fault):
+            self._end_repaired_steps(action, cluster)
+        if is_watched(action):
+            return
+        impact = action.takes_away(cluster).impact
+        number = self.begin_fault(action.category, describe_action(action), impact, age_s=age_s)
+        if isinstance(action, Fault) and (repairs := owed_repairs(action, cluster)):
+            self._unrepaired_steps[number] = set(repairs)
+        else:
+            self.end_fault(number)
+
+    def _end_repaired_steps(self, fault: Fault, cluster: ClusterDefinition) -> None:
+        for number, repairs in list(self._unrepaired_steps.items()):
+            repairs.difference_update(fault.parts(cluster))
+            if not repairs or isinstance(fault, RepairAll):
+                del self._unrepaired_steps[number]
+                self.end_fault(number)
+
+    def notice_recovery(self, is_healthy: Callable[[], bool]) -> None:
+        """Record that the lab is healthy again, so that old faults do not account for a new outage."""
         timeline = self.timeline
         now_s = self.clock.now_s()
-        if not timeline.recovering_faults():
+        if timeline.active_faults() or not timeline.recovering_faults():
             return
         observed_s = timeline.last_change_s + 2 * POLL_S
         if now_s >= observed_s and not timeline.unserved_since(observed_s) and is_healthy():

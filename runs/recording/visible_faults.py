@@ -11,7 +11,7 @@ from model.links.table import LinkRule
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
 from model.scenario.link_changes import fault_of
-from runs.verdict.timeline import GUEST_NODE
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
 
 from .groups import FollowedGroup
 
@@ -54,6 +54,11 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     """Return the fault for an entry in the lab's table of link faults."""
     text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
     return VisibleFault.of(cluster, fault_of(cluster, rule), text)
+
+
+def broken_vm(group: FollowedGroup) -> VisibleFault:
+    """Return the fault for a VM in which what `BreakVm` has done is still in force."""
+    return VisibleFault(BROKEN_VM, f"{group.client} is broken", FaultImpact.LASTING, client=group.client)
 
 
 def stopped_group(group: FollowedGroup, *, is_paused: bool) -> VisibleFault:

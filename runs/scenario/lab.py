@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeAlias
 
 from model.scenario.actions import Action, Submit
+from model.scenario.faults import Fault
 from model.scenario.replies import NO_REPLY, PollReply, RequestReply
 from model.scenario.scenario import OK, Expectation, Observation
 from model.status.health import LabState
@@ -48,6 +49,11 @@ class ScenarioLab(Protocol):
     clock: Clock
     time_scale: float
     poll_s: float
+
+    @property
+    def owed_repairs(self) -> list[Fault]:
+        """The repairs that its injectors still owe. The lab can be healthy without them, as with a paused VM."""
+        ...
 
     async def inject(self, action: Action) -> Injection:
         """Inject a fault or send an operation. Raises Failure, with NOT_FOUND if there is nothing to act on."""

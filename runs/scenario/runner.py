@@ -6,6 +6,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
+from model.formats.wording import listed
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action, describe_action
 from model.scenario.faults import BreakVm, Fault, RepairAll
@@ -70,10 +71,16 @@ class ScenarioRunner:
 
     async def recover(self) -> str:
         """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or ""."""
-        if not await self._lab.problem(self._repairable_problems, wait=False):
-            return ""
-        await self._lab.inject(RepairAll())
-        return await self._lab.problem(self._repairable_problems, wait=True)
+        lab = self._lab
+        if lab.owed_repairs or await lab.problem(self._repairable_problems, wait=False):
+            await lab.inject(RepairAll())
+            if problem := await lab.problem(self._repairable_problems, wait=True):
+                return problem
+        if lab.owed_repairs:  # they needed the quorum or the array that has only now returned
+            await lab.inject(RepairAll())
+        if owed := [describe_action(repair) for repair in lab.owed_repairs]:
+            return f"these repairs have failed: {listed(owed)}"
+        return ""
 
     def _repairable_problems(self, state: health.LabState) -> list[str]:
         """Leave out guest nodes whose disks a step has damaged, and a file witness that waits for its next retry."""

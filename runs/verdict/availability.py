@@ -213,7 +213,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         return CheckResult(DOWNTIME, INCONCLUSIVE, "no VM or role has a client", "start a VM before the run")
     results = []
     for client, gap in sorted(timeline.gaps(), key=lambda item: -item[1].seconds):
-        cause = listed([fault.began.text for fault in timeline.faults_during(gap)] or [NO_FAULT])
+        cause = listed([fault.began.text for fault in timeline.causes(client, gap)] or [NO_FAULT])
         text = f"{_describe(timeline, client, gap)} ({cause}); the limit is {limit_s:g} s"
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
         if gap.seconds - gap.covered_s(timeline.stalls) > limit_s:

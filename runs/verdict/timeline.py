@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
-from model.scenario.faults import FaultImpact
+from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
@@ -21,6 +21,8 @@ from .gaps import NOTICE_S, ClientStats, Gap
 NO_FAULT: Final = "no known fault"
 GUEST_NODE: Final = "guest-node"
 """The kind of fault that a watch records when a node of a guest cluster stops responding."""
+BROKEN_VM: Final = "broken-vm"
+"""The kind of fault that is in force while a VM hangs, or has a failed service or a damaged disk."""
 OWN_NETWORK: Final = "own-network"
 """The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
 
@@ -212,6 +214,8 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
 
     def _is_consequence(self, began: rec.FaultBegan) -> bool:
+        if began.kind == BROKEN_VM:
+            return any(other.began.kind.startswith(BreakVm.NAME) for other in self.faults.values())
         return began.kind == GUEST_NODE and any(other.has_caused(began) for other in self.faults.values())
 
     def active_faults(self) -> list[FaultPeriod]:
@@ -286,6 +290,14 @@ class RunTimeline:
     def faults_during(self, gap: Gap) -> list[FaultPeriod]:
         """Return the faults that were in force during a gap, or from which the lab was still recovering."""
         return [fault for fault in self.faults.values() if gap.covered_s([fault.period])]
+
+    def causes(self, client: str, gap: Gap) -> list[FaultPeriod]:
+        """Return the faults to blame for a gap. Those that were repaired before it count only if there is no other."""
+        during = [fault for fault in self.faults_during(gap) if fault.began.client in ("", client)]
+        roots = [fault for fault in during if not self._is_consequence(fault.began)] or during
+        in_force = [fault for fault in roots if fault.repaired_s >= gap.begin_s - NOTICE_S]
+        suspects = in_force or roots
+        return [fault for fault in suspects if fault.began.impact is not FaultImpact.NONE] or suspects
 
     def downtime_s(self, fault: FaultPeriod) -> float:
         """Return the longest gap of any client during a fault and, until another is in force, the recovery."""

@@ -58,7 +58,7 @@ class Exemption(Enum):
 
     # Disks
 
-    OLDER_EPOCH_ON_LUN = "an older force epoch takes a LUN, because the array lost the reservation"
+    OLDER_EPOCH_ON_LUN = "an older force epoch takes a VM's LUN, because the array lost the reservation"
     SPARE_KEY = "a node takes a LUN with the spare key, to clear a foreign reservation"
     LATE_WRITE_TO_EXTENT = "an extent's previous user writes to it before the next user does"
     WRITE_TO_DELETED_DISK = "an acknowledged write is missing from a disk that an operator has deleted"

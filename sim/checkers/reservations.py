@@ -44,8 +44,10 @@ class ReservationChecker:
 
         The exception applies when quorum was forced on one side of a network partition, and an array without APTPL has
         lost that side's reservation. The other side still has quorum and cannot know about the newer owner. A VM on the
-        other side reads the claim and then writes nothing, but a role has no claim and is not protected.
+        other side reads the claim and then writes nothing. A role has no claim, so taking its LUN is a violation.
         """
+        if any(role.resources and role.disk.lun == self._lun for role in self._world.definition.groups):
+            return False
         is_older_epoch = epoch_of_fencing_token(fencing_token) < epoch_of_fencing_token(self._fence)
         return self._forgot == self._fence and is_older_epoch
 

@@ -52,17 +52,16 @@ from model.scenario.faults import (
     WipeNode,
 )
 from model.scenario.guest_aims import aimed_vms, default_members
-from model.scenario.injection import NodeRoles, NoSuchRole, readmissions
-from model.scenario.replies import PollReply, RequestReply
+from model.scenario.injection import NodeRoles, NoSuchRole, OwedRepairs, readmissions
+from model.scenario.replies import PollReply, RequestReply, unsent_reply
 from model.scenario.scenario import OK
 from model.scenario.targets import ALL_NODES, BUS, LEADER, TargetKind, is_domain, is_role
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
-from node.core.requests.dispatch import outcome_of
 from sim.checkers.time_limits import takeover_us
 
 from .lasting import lasting_faults
-from .preparation import ArrayUnavailable, prepared
+from .preparation import ArrayUnavailable, SimulatedLuns
 from .requests import SimulatedOperator
 
 if TYPE_CHECKING:
@@ -108,8 +107,8 @@ class FaultInjector:
         """How many faults have taken effect in a way that `lasting_faults` does not show."""
         self._drifts: dict[NodeId, float] = {}
         self._wiped_runs: dict[NodeId, int] = {}
-        self._repairs: list[Fault] = []
-        """The repairs that a full repair owes, besides those of processes and links."""
+        self.owed = OwedRepairs()
+        self.luns = SimulatedLuns(world)
         self.requests = SimulatedOperator(world)
         self.other_side: tuple[str, ...] = ()
         """The nodes on the other side of the last partition."""
@@ -192,11 +191,8 @@ class FaultInjector:
             if part.may_end_quorum:
                 self._world.disturbances.disturbed()
             self._handle(part)
-            if part in self._repairs:
-                self._repairs.remove(part)
-            repair = part.repair()
-            if repair is not None and not isinstance(repair, ProcessFault | LinkFault):
-                self._repairs.append(repair)
+            self.owed.settle(part, self._world.definition)
+            self.owed.add(part, self._world.definition)
 
     def _handle(self, fault: Fault) -> None:
         world = self._world
@@ -295,7 +291,7 @@ class FaultInjector:
         for vm in vms:
             if isinstance(fault, CutGuestPower) or (vm in paused) is isinstance(fault, ResumeGuests):
                 self._effects += 1
-                self.requests.send(leader, op.PowerVm(vm, action))
+                self.requests.until_answered(leader, op.PowerVm(vm, action))
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.vms]
@@ -341,13 +337,15 @@ class FaultInjector:
             self._stop(receiver, operation)
             return
         try:
-            operation = prepared(self._world, submit)
+            prepared = self.luns.prepared(operation, self.owed.unchecked_luns(submit))
         except ArrayUnavailable:
-            raise NoSuchTarget("the array cannot create a LUN now") from None
+            raise NoSuchTarget("the array cannot change its LUNs now") from None
         except Failure as error:
-            self.last_reply = partial(RequestReply, outcome_of(error).code, str(error))
+            self.last_reply = partial(unsent_reply, error)
             return
-        self.last_reply = (self.requests.until_answered if submit.retry else self.requests.once)(receiver, operation)
+        send = self.requests.until_answered if submit.retry else self.requests.once
+        self.last_reply = send(receiver, prepared.operation)
+        self.luns.undo_if_refused(prepared, self.last_reply)
 
     def _receiver(self, submit: Submit) -> Machine:
         """Return the node to which a request goes first. If it names no node, the leader will refuse it."""
@@ -391,7 +389,7 @@ class FaultInjector:
         world.link_table.set_brokers(world.initial.buses, alive=True)
         world.array.crash_in = None
         world.array.restart()
-        for repair in tuple(self._repairs):
+        for repair in self.owed:
             with suppress(NoSuchTarget):  # without a leader, no VM can be resumed
                 self.inject(repair)
         world.share.start()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from model.scenario.faults import BreakVm, FaultImpact, FreezeProcess, HideLun, HoldPath, KillProcess
-from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
+from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess
+from runs.recording.visible_faults import VisibleFault, broken_vm, link_fault, nested_node_fault, stopped_group
 from runs.verdict.records import HOSTS
 from sim.checkers.lab_state import stopped_processes
 from sim.world.machine import Machine
@@ -23,8 +23,6 @@ def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
         yield nested_node_fault(fault) if cluster.number != HOSTS and name in nodes else fault
     for rule in world.link_table.rules:
         yield link_fault(definition, rule)
-    for lun in sorted(world.array.masked):
-        yield VisibleFault.of(definition, HideLun(lun))
     for machine in nodes.values():
         if machine.alive:
             yield from _faults_on(cluster, machine)
@@ -40,6 +38,5 @@ def _faults_on(cluster: RecordedWorld, machine: Machine) -> Iterator[VisibleFaul
     if any(path.held for path in machine.links.values()):
         yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
     for name, vm in machine.vms.items():
-        is_broken = vm.injected.hangs or vm.injected.failed or vm.injected.damage
-        if is_broken and (group := cluster.clients.named(name)) is not None:
-            yield VisibleFault(BreakVm.NAME, f"{group.client} is broken", FaultImpact.LASTING, client=group.client)
+        if vm.injected.is_broken and (group := cluster.clients.named(name)) is not None:
+            yield broken_vm(group)

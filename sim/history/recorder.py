@@ -13,9 +13,9 @@ import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from model import operations as op
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.actions import Action, Submit, describe_action
+from model.scenario.actions import Action
+from model.scenario.injection import stopped_by
 from model.scenario.nested import targets_nested
 from model.status import health, served
 from runs.clock import run_in_virtual_time
@@ -23,7 +23,7 @@ from runs.recording.array import RecordedArray
 from runs.recording.conditions import onset_s
 from runs.recording.groups import guest_node_names
 from runs.recording.recorder import POLL_S, Recorder, RecorderOptions
-from runs.recording.visible_faults import VisibleFault, is_watched
+from runs.recording.visible_faults import VisibleFault
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
 from sim.checkers.lab import CheckedWorld
@@ -104,7 +104,7 @@ class SimulatedRecorder(Recorder):
             cluster.clients.end_overdue()
             cluster.clients.record_states(cluster.state.cluster)
         self._catch_up()
-        if self._watches_faults and not self._in_force:
+        if self._watches_faults:
             self.notice_recovery(lambda: not any(health.problems(cluster.state) for cluster in self.clusters))
 
     async def poll(self) -> None:
@@ -120,13 +120,12 @@ class SimulatedRecorder(Recorder):
     @contextlib.contextmanager
     def injecting(self, action: Action) -> Iterator[None]:
         """Record the fault or operation that the block injects, unless the block raises."""
-        if isinstance(action, Submit) and isinstance(action.operation, op.RemoveVm | op.RemoveGroup | op.Offline):
-            run_in_virtual_time(self.read_back_before_stop(action.operation.name))
+        if group := stopped_by(action):
+            run_in_virtual_time(self.read_back_before_stop(group))
         yield
-        if self._watches_faults and not is_watched(action):
+        if self._watches_faults:
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
-            target = next((cluster for cluster in nested if targets_nested(action, cluster)), hosts)
-            self.end_fault(self.begin_fault(action.category, describe_action(action), action.takes_away(target).impact))
+            self.record_step(action, next((cluster for cluster in nested if targets_nested(action, cluster)), hosts))
         self._watch_faults()
 
     def _watch_faults(self) -> None:

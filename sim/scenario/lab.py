@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from itertools import chain
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action
+from model.scenario.faults import Fault
 from model.scenario.injection import ROLE_TIMEOUT_S
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
@@ -46,6 +48,12 @@ class SimulatedScenarioLab:
         self.recorder: SimulatedRecorder | None = None
         self.reason = ""
         self._scenario = scenario
+        for cluster in self.world.clusters:
+            cluster.injector.luns.is_like_hvc = not scenario.timed
+
+    @property
+    def owed_repairs(self) -> list[Fault]:
+        return list(chain.from_iterable(cluster.injector.owed for cluster in self.world.clusters))
 
     def now_s(self) -> float:
         return self.world.now / US_PER_S

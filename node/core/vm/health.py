@@ -74,6 +74,11 @@ class InjectedFaults:
             return ()
         return tuple(sorted(self._failed | {JOURNAL_SERVICE} if self.damage & Damage.APPLICATION else self._failed))
 
+    @property
+    def is_broken(self) -> bool:
+        """Whether an injected fault is in force."""
+        return bool(self._hangs or self._failed or self.damage)
+
     def why_no_effect(self, how: str) -> str:
         """Return why `inject_fault` would change nothing, or "" if it would take effect."""
         if how in ("crash", HALT):

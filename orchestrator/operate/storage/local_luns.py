@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection
+from typing import TypeAlias
 
 from model import operations as op
 from model.cluster.vocabulary import MAX_LUNS, LunId
@@ -19,6 +20,11 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.requests import send
 
 from . import luns
+
+VacatingOperation: TypeAlias = (
+    op.RemoveVm | op.RemoveGroup | op.RemoveVhd | op.RemoveDisk | op.RemoveVolume | op.GrowVhd | op.MoveVhd
+)
+"""The operations after which a local LUN may be empty, so that `withdraw` must follow."""
 
 
 def unused(snapshot: Snapshot) -> list[LunId]:

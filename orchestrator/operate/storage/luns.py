@@ -9,7 +9,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
-from model.operations.preparation import PreparedOperation
+from model.operations.preparation import PreparedOperation, not_presented
 from model.status.lun_survey import LunSurvey
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import LOCAL_DISKS, Snapshot
@@ -70,7 +70,7 @@ def require_presented(snapshot: Snapshot, lun: LunId) -> None:
     """Raise Failure REFUSED if a LUN exists, and belongs to other hosts."""
     row = snapshot.lun(lun)
     if row is not None and {initiator_name(node.name) for node in snapshot.definition.nodes}.isdisjoint(row.initiators):
-        raise Failure(Exit.REFUSED, f"LUN {lun} is not presented to this cluster's nodes", "see `hvc get lun`")
+        raise not_presented(lun)
 
 
 async def survey(observer: Observer, snapshot: Snapshot, lun: LunId) -> LunSurvey:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,6 +22,7 @@ from orchestrator.driver.local import Local
 from orchestrator.launch import witness_servers
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.requests import require_leader
 
 from . import local_luns, luns
 
@@ -42,6 +43,7 @@ class LabPreparation:
         min_blocks: The least size of a new LUN for cluster storage.
         taken: The local LUNs that other operators have taken, although the snapshot may not show it.
         created: What `run` has created, such as "created LUN 4".
+        grown: The LUN that `run` has grown.
     """
 
     observer: Observer
@@ -49,9 +51,10 @@ class LabPreparation:
     min_blocks: int = 0
     taken: Collection[LunId] = ()
     created: str = ""
+    grown: LunId | None = None
     witness_blocks: int = WITNESS_LUN_BLOCKS
 
-    async def run(self, operation: op.Operation, *, skip_lun_check: bool = False) -> PreparedOperation:
+    async def run(self, operation: op.Operation, *, unchecked: Container[int] = ()) -> PreparedOperation:
         """Provide the LUN or the witness server that an operation needs. Raises Failure."""
         cluster = self.snapshot.definition
         if isinstance(operation, op.AddVolume):
@@ -63,7 +66,7 @@ class LabPreparation:
             witness = operation.resource(cluster, self.observer.driver.initial_definition)
             if witness is not None and witness.kind is not None and witness != cluster.witness:
                 await self._provide_server(witness)
-        return await prepare(operation, cluster, self, skip_lun_check=skip_lun_check)
+        return await prepare(operation, cluster, self, unchecked=unchecked)
 
     def sizes(self) -> dict[int, int]:
         return luns.sizes(self.snapshot)
@@ -83,6 +86,11 @@ class LabPreparation:
     async def provide_local(self, blocks: int, *, exact: bool) -> LunId:
         require_host_cluster(self.observer, "a virtual disk on a host's drive or a share")
         return await local_luns.provide(self.observer, self.snapshot, blocks, exact=exact, taken=self.taken)
+
+    async def grow(self, lun: LunId, blocks: int) -> None:
+        await require_leader(self.observer)  # a LUN cannot shrink again, so leave it alone if the cluster would refuse
+        await luns.grow(self.observer, lun, blocks)
+        self.grown = lun
 
     async def _provide_server(self, resource: WitnessResource) -> None:
         """Start a witness's server if it is missing."""

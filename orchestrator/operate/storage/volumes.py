@@ -5,17 +5,17 @@ from __future__ import annotations
 import shlex
 
 from model import operations as op
-from model.cluster.vocabulary import BLOCK_BYTES, GroupState
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.why.current_state import describe
 from orchestrator.operate.done import OperationResult, Vm
-from orchestrator.operate.requests import require_leader, send
+from orchestrator.operate.requests import send
 from orchestrator.operate.steps import Caller, run
 
-from . import luns
+from .preparation import LabPreparation
 from .vm_disk import find_vm
 
 
@@ -40,18 +40,18 @@ async def _clear_reservations(operation: op.ClearDiskReservation, caller: Caller
 
 @run.register
 async def _grow(operation: op.GrowVolume, caller: Caller) -> OperationResult:
-    observer, snapshot = caller.observer, await caller.observer.poll()
-    volumes = {volume.name: volume for volume in snapshot.definition.volumes}
-    found = volumes[observer.driver.known_layout.find("shared volume", operation.volume, volumes)]
-    blocks = op.blocks_of(operation.size, BLOCK_BYTES)
-    if blocks <= luns.sizes(snapshot).get(found.lun, 0):
-        return OperationResult(await send(observer, operation))
-    await require_leader(observer)  # a LUN cannot shrink again, so leave it alone if the cluster would refuse
-    await luns.grow(observer, found.lun, blocks)
+    observer = caller.observer
+    snapshot = await observer.poll_all()
+    names = [volume.name for volume in snapshot.definition.volumes]
+    volume = observer.driver.known_layout.find("shared volume", operation.volume, names)
+    preparation = LabPreparation(observer, snapshot)
+    await preparation.run(operation)
     try:
         return OperationResult(await send(observer, operation))
     except Failure as error:
-        text = f"LUN {found.lun} has grown to {operation.size}, but {found.name} may not have: {error.text}"
+        if preparation.grown is None:
+            raise
+        text = f"LUN {preparation.grown} has grown to {operation.size}, but {volume} may not have: {error.text}"
         status, code = (Exit.TIMEOUT, "timeout") if error.status is Exit.TIMEOUT else (Exit.FAILED, "failed")
         raise Failure(status, text, "repeat the command when the cluster has quorum", code=code) from None
 

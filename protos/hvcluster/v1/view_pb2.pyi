@@ -79,6 +79,7 @@ class View(_message.Message):
     UNANSWERING_FIELD_NUMBER: _builtins.int
     CORE_FIELD_NUMBER: _builtins.int
     VOTES_WILL_CHANGE_FIELD_NUMBER: _builtins.int
+    INJECTED_FIELD_NUMBER: _builtins.int
     node: _builtins.int
     service: _builtins.str
     """One of: JOINING, UP, ISOLATED, STOPPING, STOPPED."""
@@ -129,6 +130,8 @@ class View(_message.Message):
     def unanswering(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def core(self) -> Global___CoreGroups: ...
+    @_builtins.property
+    def injected(self) -> _containers.RepeatedCompositeFieldContainer[Global___InjectedFaultView]: ...
     def __init__(
         self,
         *,
@@ -167,10 +170,11 @@ class View(_message.Message):
         unanswering: _abc.Iterable[_builtins.int] | None = ...,
         core: Global___CoreGroups | None = ...,
         votes_will_change: _builtins.bool = ...,
+        injected: _abc.Iterable[Global___InjectedFaultView] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "core", b"core", "file_witness", b"file_witness", "witness_lun", b"witness_lun"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "commit", b"commit", "core", b"core", "detached_disks", b"detached_disks", "disconnected", b"disconnected", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "unanswering", b"unanswering", "volumes", b"volumes", "votes", b"votes", "votes_will_change", b"votes_will_change", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "commit", b"commit", "core", b"core", "detached_disks", b"detached_disks", "disconnected", b"disconnected", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "injected", b"injected", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "unanswering", b"unanswering", "volumes", b"volumes", "votes", b"votes", "votes_will_change", b"votes_will_change", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__file_witness: _TypeAlias = _typing.Literal["file_witness"]  # noqa: Y015
     _WhichOneofArgType__file_witness: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness"]  # noqa: Y015
@@ -445,6 +449,7 @@ class RunView(_message.Message):
     GUEST_HEARTBEAT_FIELD_NUMBER: _builtins.int
     SUSPENDED_FIELD_NUMBER: _builtins.int
     CHECK_ADDRESS_FIELD_NUMBER: _builtins.int
+    BROKEN_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     fencing_token: _builtins.int
     phase: _builtins.str
@@ -456,6 +461,7 @@ class RunView(_message.Message):
     """One of: NO_CONTACT, OK, LOST."""
     suspended: _builtins.bool
     check_address: _builtins.str
+    broken: _builtins.bool
     def __init__(
         self,
         *,
@@ -468,10 +474,11 @@ class RunView(_message.Message):
         guest_heartbeat: _builtins.str | None = ...,
         suspended: _builtins.bool = ...,
         check_address: _builtins.str = ...,
+        broken: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "guest_heartbeat", b"guest_heartbeat"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "address", b"address", "check_address", b"check_address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "guest_heartbeat", b"guest_heartbeat", "out_of_space", b"out_of_space", "phase", b"phase", "suspended", b"suspended"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "address", b"address", "broken", b"broken", "check_address", b"check_address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "guest_heartbeat", b"guest_heartbeat", "out_of_space", b"out_of_space", "phase", b"phase", "suspended", b"suspended"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__guest_heartbeat: _TypeAlias = _typing.Literal["guest_heartbeat"]  # noqa: Y015
     _WhichOneofArgType__guest_heartbeat: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat"]  # noqa: Y015
@@ -668,6 +675,33 @@ class CoreGroups(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CoreGroups: _TypeAlias = CoreGroups  # noqa: Y015
+
+@_typing.final
+class InjectedFaultView(_message.Message):
+    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    FAULT_FIELD_NUMBER: _builtins.int
+    WALL_US_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    fault: _builtins.str
+    wall_us: _builtins.int
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        fault: _builtins.str = ...,
+        wall_us: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "group", b"group", "wall_us", b"wall_us"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InjectedFaultView: _TypeAlias = InjectedFaultView  # noqa: Y015
 
 @_typing.final
 class Policy(_message.Message):

@@ -14,7 +14,7 @@ import pytest
 from model.errors import Exit
 from model.lab.scenario_file import parse
 from model.scenario.criteria import Criteria
-from model.scenario.faults import CutLinks, DegradeLinks
+from model.scenario.faults import BreakVm, CutLinks, DegradeLinks
 from orchestrator.clients.write_budget import SHARED_DISK
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
@@ -133,6 +133,24 @@ def test_watch_records_link_faults_and_saves_them_as_steps(lab: Lab) -> None:
     assert [fault["kind"] for fault in result["faults"]] == ["cut-bus", "degrade"]
     steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
     assert [type(step.action) for step in steps if step.action] == [CutLinks, DegradeLinks]
+
+
+def test_watch_records_faults_of_vms_and_saves_them_as_steps(lab: Lab) -> None:
+    script = f"""set -e
+        hvc() {{ "{PROGRAM}" "$@"; }}
+        hvc break vm D1; hvc wait; hvc break vm D1 --application; sleep 7; hvc power D1 reset
+    """
+    result = json.loads(lab.ok("chaos", "--watch", f"--workload={script}", "--json"))
+    assert [fault["kind"] for fault in result["faults"]] == ["break-vm", "break-vm-application", "power-cut"]
+    steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
+    assert [step.action for step in steps if step.action][:2] == [BreakVm("D1"), BreakVm("D1", "application")]
+
+
+def test_replay_of_a_watch_without_a_workload_names_what_no_watch_records(lab: Lab) -> None:
+    lab.run("chaos", "--watch", "--minutes=0.001")
+    criteria = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).criteria
+    assert criteria is not None
+    assert any("wipe" in omitted for omitted in criteria.omits)
 
 
 def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,8 @@ from hypothesis import strategies as st
 
 from model.errors import Exit
 from model.lab.scenario_file import Scenario, parse
-from model.scenario.faults import TargetedFault
+from model.operations import Ref
+from model.scenario.faults import FAULTS, CutLinks, KillProcess, TargetedFault
 from model.scenario.scenario import ScenarioError
 
 LAB = 'why = "a test"\n[lab]\n'
@@ -157,20 +159,29 @@ def test_bom_and_crlf_are_accepted() -> None:
     assert parse("x", b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode()) == parse("x", text)
 
 
-@pytest.mark.parametrize(
-    "keys",
-    [
-        *(f'do = "{do}"' for do in ("kill", "freeze", "crash_monitor", "hang_monitor")),
-        *(f'do = "{do}"\ndelay_s = 60' for do in ("hold_path", "slow_off")),
-        *(f'do = "cut"\nlinks = "{link}"' for link in ("bus", "peers:leader", "route", "array", "witness", "network")),
-        'do = "kill"\nat_effect = 1000',
-    ],
-)
+def steps_on_a_node() -> Iterator[tuple[type[TargetedFault], str]]:
+    """Yield each fault that takes a role, with its further keys."""
+    node_refs = (Ref.NODE, Ref.NODE_OR_DOMAIN, Ref.PROCESS, Ref.PROCESS_OR_DOMAIN)
+    required = {
+        "hold-path": "delay_s = 60",
+        "slow-off": "delay_s = 60",
+        "cut": 'links = "bus"',
+        "degrade": 'links = "bus"\ndelay = "5ms"',
+    }
+    for kind in FAULTS.values():
+        if issubclass(kind, TargetedFault) and kind.TAKES_ROLES and kind.target_ref() in node_refs:
+            yield kind, required.get(kind.NAME, "")
+    for link in ("peers:leader", "route", "array", "witness", "network"):
+        yield CutLinks, f'links = "{link}"'
+    yield KillProcess, "at_effect = 1000"
+
+
+@pytest.mark.parametrize(("kind", "keys"), list(steps_on_a_node()))
 @pytest.mark.parametrize("target", ["HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"])
-def test_node_faults_accept_names_and_roles(keys: str, target: str) -> None:
+def test_node_faults_accept_names_and_roles(kind: type[TargetedFault], keys: str, target: str) -> None:
     lab = LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n'
-    fault = parse("x", f'{lab}[[step]]\n{keys}\ntarget = "{target}"\n').steps[0].action
-    assert isinstance(fault, TargetedFault)
+    fault = parse("x", f'{lab}[[step]]\ndo = "{kind.NAME}"\n{keys}\ntarget = "{target}"\n').steps[0].action
+    assert isinstance(fault, kind)
     assert fault.target == target
 
 

@@ -160,6 +160,19 @@ def test_watched_gap_of_unknown_cause_has_a_default_limit(
     assert run.problems() == dict.fromkeys(failed, "failed")
 
 
+def test_downtime_is_not_blamed_on_a_harmless_fault_that_was_repaired_before_it() -> None:
+    run = ImaginedRun(replace(WATCH, max_downtime_s=1))
+    run.serve()
+    run.add(rec.FaultBegan(8, "cut-bus", "cut HV1 bus:A", FaultImpact.NONE))
+    run.add(rec.FaultEnded(8))
+    run.add(rec.FaultBegan(9, "kill-san", "kill san", FaultImpact.LASTING))
+    run.down(4)
+    run.add(rec.FaultEnded(9))
+    run.serve()
+    (downtime,) = (check for check in judge(run.end()).checks if check.name == DOWNTIME)
+    assert "(kill san)" in downtime.text
+
+
 @pytest.mark.parametrize(("served_s", "expected"), [(1, {}), (5, {ACCOUNTED: "failed"})])
 def test_fault_that_a_vm_has_ridden_out_accounts_for_no_later_outage(served_s: float, expected: dict[str, str]) -> None:
     run = ImaginedRun(WATCH)

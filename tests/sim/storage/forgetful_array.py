@@ -22,17 +22,17 @@ def _until(world: CheckedWorld, kind: FactKind) -> None:
         world.run_until(world._heap[0].at)
 
 
-def forget_forced_owner(after: FactKind) -> CheckedWorld:
+def forget_forced_owner(after: FactKind, world: CheckedWorld | None = None, group: str = "D1") -> CheckedWorld:
     """Force quorum on a node that is cut off. Once it reports `after`, kill it and restart the array.
 
-    The other side still has quorum, and is about to bring D1 online again.
+    The other side still has quorum, and is about to bring the group online again.
     """
-    world = running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
+    world = world or running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
     inject, forced = FaultInjector(world).inject, f"HyperV-{LATE}"
     inject(KillProcess(forced))
     inject(PartitionNodes(side=(forced,)))
     wait(world, 30)
-    inject(Submit(op.Offline("D1"), via="HyperV-1"))
+    inject(Submit(op.Offline(group), via="HyperV-1"))
     wait(world, 20)
     inject(StartProcess(forced, "force-quorum"))
     _until(world, after)
@@ -40,5 +40,5 @@ def forget_forced_owner(after: FactKind) -> CheckedWorld:
     inject(KillProcess("san"))
     inject(StartProcess("san"))
     wait(world, 5)
-    inject(Submit(op.Online("D1"), via="HyperV-1"))
+    inject(Submit(op.Online(group), via="HyperV-1"))
     return world

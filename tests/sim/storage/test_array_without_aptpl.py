@@ -97,6 +97,16 @@ def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:
     assert "has already written" in stopped.reason
 
 
+def test_checker_reports_a_role_of_the_unforced_side_that_takes_the_disk() -> None:
+    """No record on its disk would stop the role, so that is a second writer."""
+    world = CheckedWorld(parse("role.toml", ROLE_LAB).definition, 1)
+    world.start()
+    wait(world, 60)
+    forget_forced_owner(FactKind.DISK_ONLINE, world, "Shop")
+    with pytest.raises(InvariantViolation, match=r"took Shop with fencing token .* after the owner"):
+        wait(world, 10)
+
+
 def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.MonkeyPatch) -> None:
     """Taking the forgotten disk is allowed; writing behind a newer token is not."""
     world = forget_forced_owner(FactKind.VM_ONLINE)

@@ -1,0 +1,85 @@
+"""Scenarios on which the simulator and processes have disagreed. Each must pass in both."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from model.lab.scenario_file import Scenario, parse
+from sim.scenario.run import run
+from tests.orchestrator.scenario.verdict import assert_passes
+
+STEPS = {
+    "hidden LUN is left to the cluster": """
+        { do = "add_disk", disk = "LUN 9", size = "16 MiB", retry = true },
+        { do = "mask_lun", lun = 9 },
+        { do = "move_storage", vm = "D1", to = "LUN 9", retry = true },
+        { expect = { within_s = 60, online = "D1", storage_migration = "failed" } },
+    """,
+    "hidden LUN cannot be surveyed": """
+        { do = "add_disk", disk = "LUN 9", size = "16 MiB", retry = true },
+        { do = "mask_lun", lun = 9 },
+        { do = "add_volume", disk = "LUN 9", retry = true, reply = "refused" },
+    """,
+    "nothing is sent while the array is dead": """
+        { do = "kill", target = "san" },
+        { do = "add_vm", name = "New", reply = "none" },
+    """,
+    "refused operation leaves no LUN": """
+        { do = "add_vm", name = "D1", storage = "new", retry = true, reply = "already exists" },
+        { do = "add_vm", name = "New", storage = "new", retry = true },
+        { expect = { within_s = 60, online = "New", lun = 3 } },
+    """,
+    "LUN grows with its volume": """
+        { do = "add_volume", disk = "LUN 9", size = "16 MiB", retry = true },
+        { do = "add_vm", name = "Small", storage = "Volume1", size = "15 MiB", retry = true },
+        { do = "grow_volume", volume = "Volume1", size = "64 MiB", retry = true },
+        { do = "add_vm", name = "Large", storage = "Volume1", size = "32 MiB", retry = true },
+        { do = "add_vm", name = "Last", storage = "Volume1", size = "8 MiB", retry = true },
+        { expect = { within_s = 60, served = "Last" } },
+    """,
+    "VM stays paused": """
+        { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
+    """,
+    "VM is turned off": """
+        { do = "power_vm", vm = "D1", action = "turn-off", expect = { within_s = 30, down = "D1" } },
+    """,
+    "names are in lower case": """
+        { remember = true, do = "kill", target = "hyperv-1" },
+        { expect = { within_s = 90, moved = "d1", node = "hyperv-1", state = "DOWN" } },
+    """,
+}
+CASES = pytest.mark.parametrize("steps", STEPS.values(), ids=STEPS)
+
+
+def scenario(steps: str) -> Scenario:
+    lab = '{ nodes = 3, vms = 1, owners = [1], profile = "ws2012r2" }'
+    return parse("test", f'why = "a test"\nlab = {lab}\nstep = [{steps}]')
+
+
+@CASES
+def test_scenario_passes_in_the_simulator(steps: str) -> None:
+    verdict = run(scenario(steps), judged=True).verdict
+    assert verdict is not None
+    assert verdict.problems == []
+
+
+@CASES
+@pytest.mark.system
+@pytest.mark.independent
+async def test_scenario_passes_on_processes(steps: str, tmp_path: Path) -> None:
+    await assert_passes(scenario(steps), tmp_path)
+
+
+def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
+    steps = """
+        { do = "mask_lun", lun = 1, wait_s = 20 },
+        { do = "unmask_lun", lun = 1 },
+        { do = "break_vm", target = "D1", fault = "hang", wait_s = 5 },
+    """
+    verdict = run(scenario(steps), judged=True).verdict
+    assert verdict is not None
+    mask, hang = verdict.timeline.root_faults()
+    assert (mask.began.kind, hang.began.kind) == ("mask-lun", "break-vm-hang")
+    assert mask.repaired_s - mask.began.at_s == pytest.approx(20)
