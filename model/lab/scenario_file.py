@@ -41,8 +41,7 @@ class Scenario:
     """A parsed scenario file.
 
     If its first step has `at_us`, it begins when the lab starts; otherwise it begins once the lab is healthy. `seed`
-    (None for any) applies only to the simulator, and `criteria` only to real processes. `requests_every_s` is the
-    interval between a client's writes.
+    (None for any) applies only to the simulator. `requests_every_s` is the interval between a client's writes.
     `outside_file` is the lab file that the scenario names, if that is not in or below the scenario's own folder.
     """
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
@@ -109,15 +109,22 @@ class OwedRepairs:
         return [repair.lun for repair in self._repairs if isinstance(repair, PresentLun)]
 
 
-def stopped_by(action: Action) -> str:
-    """Return the group that an action may leave unable to serve until an operator starts it, or ""."""
+class GroupStop(NamedTuple):
+    """A group that an operation stops, and whether it also removes the group."""
+
+    group: str
+    removes: bool = False
+
+
+def stop_in(action: Action) -> GroupStop | None:
+    """Return the group that an action may leave unable to serve until an operator acts, if there is one."""
     match action:
-        case Submit(op.RemoveVm(name) | op.RemoveGroup(name) | op.Offline(name)):
-            return name
-        case Submit(op.PowerVm(vm, "shut-down" | "turn-off" | "save" | "pause")):
-            return vm
+        case Submit(op.RemoveVm(name) | op.RemoveGroup(name)):
+            return GroupStop(name, removes=True)
+        case Submit(op.Offline(name) | op.PowerVm(name, "shut-down" | "turn-off" | "save" | "pause")):
+            return GroupStop(name)
         case _:
-            return ""
+            return None
 
 
 def readmissions(

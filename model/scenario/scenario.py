@@ -58,7 +58,7 @@ class Expectation:
     - `migration`, `storage_migration`: the stage or outcome of the latest such migration of the VMs in `online`.
     - `stayed`: VMs whose owner and fencing token have not changed.
     - `moved`, `restarted`: VMs that are online with a newer token, on another node or the same node respectively.
-    - `down`: VMs that are not running on any node.
+    - `down`: VMs that run on no node, and are Offline or Failed if the cluster has a leader.
     - `served`, `unserved`: VMs that are, or are not, served as `model.status.served` defines it.
     - `not_on`: nodes that own no online VM. `off`: nodes that run no VM.
     - `node`, `state`: a node's state in the cluster database.
@@ -239,7 +239,7 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     for name in _names(expect.down, seen) if seen.nodes else ():
         group = seen.groups.get(name)
         if group is None or seen.running.get(name) or group.state not in ("OFFLINE", "FAILED"):
-            return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"
+            return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}; `down` means Offline or Failed"
     for name, nodes in seen.running.items() if not seen.nodes else ():  # without a leader, group states are unknown
         if nodes and (name in expect.down or expect.down == ("all",)):
             return f"{name} runs on {_join(nodes)}"

@@ -21,6 +21,7 @@ import psutil
 
 from model.errors import Exit, Failure
 from model.formats.wording import listed
+from model.scenario.injection import GroupStop
 from model.values import replace
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
@@ -195,16 +196,16 @@ class RunRecorder(Recorder):
             await cluster.read_facts()
         await self._array.finish()
 
-    async def read_back_before_stop(self, name: str) -> None:
+    async def read_back_before_stop(self, stop: GroupStop) -> None:
         """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
         await self.poll()  # the group may just have started
-        group = self.group(name)
+        group = self.group(stop.group)
         if group is None:
             return
-        self.history.add(rec.StopPlanned(group.client))
+        self.history.add(rec.StopPlanned(group.client, stop.removes))
         stats = self.probe.stats[group.client]
         since_s = time.monotonic() - STALL_S - self.probe.interval_s
-        cluster = next(cluster for cluster in self.clusters if cluster.clients.named(name))
+        cluster = next(cluster for cluster in self.clusters if cluster.clients.named(stop.group))
         if not cluster.snapshot.why_unserved(group.role.name):
             # The group may have started or failed over so recently that its client has had no reply yet.
             await self.probe.until(lambda: stats.is_served_since(since_s), REQUEST_S)

@@ -18,7 +18,7 @@ from model.formats.wording import listed
 from model.scenario.actions import Action, describe_action
 from model.scenario.criteria import Criteria
 from model.scenario.faults import Fault, FaultImpact, RepairAll
-from model.scenario.injection import owed_repairs
+from model.scenario.injection import GroupStop, owed_repairs
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
 from runs.clock import Clock, ShownWait
@@ -295,7 +295,7 @@ class Recorder(ABC):
     # The end
 
     @abstractmethod
-    async def read_back_before_stop(self, name: str) -> None:
+    async def read_back_before_stop(self, stop: GroupStop) -> None:
         """Record that a group is about to be removed or stopped, and make sure that its writes are read back."""
 
     async def finish(self, *, interrupted: bool = False) -> None:
@@ -303,7 +303,7 @@ class Recorder(ABC):
         await self._stop_clients()
         self.history.add(rec.RunEnded(interrupted, at_s=self.clock.now_s()))
         if retired := self._unreadable_clients():
-            self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it")
+            self.note(f"{listed(sorted(retired))}: stopped or removed by a step, so read back only before it")
         with self._waiting_for("the acknowledged writes to be read back"):
             gone = self.timeline.removed | retired
             await self._read_back([client for client in self.timeline.clients if client not in gone])

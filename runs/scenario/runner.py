@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.lab.scenario_file import Scenario
-from model.scenario.actions import Action, describe_action
+from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import BreakVm, Fault, RepairAll
+from model.scenario.injection import stop_in
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
 from model.scenario.targets import OTHER_SIDE
@@ -33,6 +35,7 @@ class ScenarioRunner:
         self._replies = ExpectedReplies()
         self._other_side: tuple[str, ...] = ()
         self._damaged_nodes: set[str] = set()
+        self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
 
     async def run_steps(self, started_s: float = 0.0) -> str:
         """Run all steps, and return the first failure or "". Raises Failure if the lab cannot be reached.
@@ -74,6 +77,8 @@ class ScenarioRunner:
         lab = self._lab
         if lab.owed_repairs or await lab.problem(self._repairable_problems, wait=False):
             await lab.inject(RepairAll())
+            for name in sorted(self._stopped_nodes):
+                await lab.inject(Submit(op.PowerVm(name, "start"), retry=True))
             if problem := await lab.problem(self._repairable_problems, wait=True):
                 return problem
         if lab.owed_repairs:  # they needed the quorum or the array that has only now returned
@@ -96,9 +101,15 @@ class ScenarioRunner:
         # The requests that `repair` sends take effect later.
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}")
+        self._follow_guest_nodes(action)
+
+    def _follow_guest_nodes(self, action: Action) -> None:
         nested = self._scenario.nested
-        if isinstance(action, BreakVm) and action.damages_disk and nested is not None:
-            self._damaged_nodes.update(node.name for node in nested.nodes if node.name == action.target)
+        guest_nodes = [] if nested is None else [node.name for node in nested.nodes]
+        if isinstance(action, BreakVm) and action.damages_disk and action.target in guest_nodes:
+            self._damaged_nodes.add(action.target)
+        if (stop := stop_in(action)) is not None and stop.group in guest_nodes:
+            self._stopped_nodes.add(stop.group)
 
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
         """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""

@@ -129,9 +129,14 @@ class GroupRemoved(_Record):
 
 
 class StopPlanned(_Record):
-    """A scenario is about to remove a client's group or take it offline, which may be the last chance to read it."""
+    """A scenario is about to remove a client's group or take it offline, which may be the last chance to read it.
+
+    Attributes:
+        removes: The step removes the group. A group that was only stopped must stay in the cluster.
+    """
 
     client: str
+    removes: bool = False
 
 
 class RequestOutcome(Enum):

@@ -71,6 +71,7 @@ class RunTimeline:
         self.started_s: dict[str, float] = {}
         self.removed: set[str] = set()
         self.planned_stops_s: dict[str, float] = {}
+        self._planned_removals: set[str] = set()
         self.faults: dict[int, FaultPeriod] = {}
         self.planned_faults = 0
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
@@ -109,6 +110,8 @@ class RunTimeline:
                     cluster.removed(record.client, record.at_s)
             case rec.StopPlanned():
                 self.planned_stops_s[record.client] = record.at_s
+                if record.removes:
+                    self._planned_removals.add(record.client)
             case rec.ClusterObserved():
                 survivable = any(fault.began.survivable for fault in self.active_faults())
                 must_keep_quorum = survivable and record.cluster == rec.HOSTS
@@ -258,7 +261,8 @@ class RunTimeline:
 
     def retired_clients(self) -> set[str]:
         """Return the clients whose groups the run itself has removed, or left offline."""
-        return self.planned_stops_s.keys() - {stats.vm for stats in self.expected_clients()}
+        vanished = self.removed - self._planned_removals
+        return self.planned_stops_s.keys() - vanished - {stats.vm for stats in self.expected_clients()}
 
     def unserved_since(self, since_s: float) -> list[str]:
         """Return the expected clients whose latest request failed, or that have had no reply since a time."""

@@ -225,7 +225,8 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     vm = result.vm
     stats = timeline.clients[vm]
     if vm in timeline.removed:
-        return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} was removed with its writes", "remove it after the run")
+        text = f"{vm} has left the cluster with its writes, through a removal or a forced quorum"
+        return CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it after the run, or see `hvc status`")
     if result.error:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")
     remedy = "make sure that it is online and that its disk has room"

@@ -15,7 +15,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action
-from model.scenario.injection import stopped_by
+from model.scenario.injection import GroupStop, stop_in
 from model.scenario.nested import targets_nested
 from model.status import health, served
 from runs.clock import run_in_virtual_time
@@ -120,8 +120,8 @@ class SimulatedRecorder(Recorder):
     @contextlib.contextmanager
     def injecting(self, action: Action) -> Iterator[None]:
         """Record the fault or operation that the block injects, unless the block raises."""
-        if group := stopped_by(action):
-            run_in_virtual_time(self.read_back_before_stop(group))
+        if (stop := stop_in(action)) is not None:
+            run_in_virtual_time(self.read_back_before_stop(stop))
         yield
         if self._watches_faults:
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
@@ -151,10 +151,10 @@ class SimulatedRecorder(Recorder):
             cluster.catch_up(self._array)
         self._array.follow([cluster.layout for cluster in self.clusters])
 
-    async def read_back_before_stop(self, name: str) -> None:
+    async def read_back_before_stop(self, stop: GroupStop) -> None:
         """Only record the intention. A disk is read when its VM is removed, or else at the end of the run."""
-        if (group := self.group(name)) is not None:
-            self.history.add(rec.StopPlanned(group.client, at_s=self.clock.now_s()))
+        if (group := self.group(stop.group)) is not None:
+            self.history.add(rec.StopPlanned(group.client, stop.removes, at_s=self.clock.now_s()))
 
     def _unreadable_clients(self) -> set[str]:
         return set()

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from model.errors import Exit, Failure
 from model.history.facts import Fact
+from model.lab.lab import LAB_TIME_SCALE
 from model.lab.scenario_file import Scenario
 from model.scenario.criteria import Criteria
 from model.scenario.faults import Fault
@@ -90,6 +91,8 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
 
 
 def _criteria(scenario: Scenario) -> Criteria | None:
+    if scenario.criteria is not None and scenario.criteria.time_scale is None:  # the timing that `hvc run` would use
+        scenario = replace(scenario, criteria=replace(scenario.criteria, time_scale=LAB_TIME_SCALE))
     criteria = criteria_for(scenario, scenario.definition, in_recorded_lab=True)
     if criteria is None or not criteria.commands:
         return criteria
@@ -107,7 +110,7 @@ async def _conclude(
         if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
             await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))
         elif is_intact:  # the clients may not have had their first turn
-            await recorder.until_served(REQUEST_S)
+            await recorder.until_served(REQUEST_S / LAB_TIME_SCALE * scenario.lab.properties.time_scale)
     except InvariantViolation as error:
         recorder.history.add(StepsEnded(steps, f"after the last step: {error}", at_s=recorder.clock.now_s()))
     await recorder.finish()

@@ -83,3 +83,30 @@ def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
     mask, hang = verdict.timeline.root_faults()
     assert (mask.began.kind, hang.began.kind) == ("mask-lun", "break-vm-hang")
     assert mask.repaired_s - mask.began.at_s == pytest.approx(20)
+
+
+FILES = {
+    "stopped guest node is started at the end": """
+        lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"] }
+        step = [{ do = "offline", name = "G1", retry = true, expect = { within_s = 60, down = "G1" } }]
+    """,
+    "limit without a time scale": """
+        verdict = { max_downtime_s = 20 }
+        lab = { nodes = 3, vms = 1, owners = [1], properties = { same_subnet_threshold = 30 }, profile = "ws2012r2" }
+        step = [{ remember = true, do = "kill", target = "HyperV-1", expect = { within_s = 90, moved = "D1" } }]
+    """,
+}
+
+
+@pytest.mark.parametrize("text", FILES.values(), ids=FILES)
+def test_file_passes_in_the_simulator(text: str) -> None:
+    verdict = run(parse("test", f'why = "a test"\n{text}'), judged=True).verdict
+    assert verdict is not None
+    assert verdict.problems == []
+
+
+@pytest.mark.parametrize("text", FILES.values(), ids=FILES)
+@pytest.mark.system
+@pytest.mark.independent
+async def test_file_passes_on_processes(text: str, tmp_path: Path) -> None:
+    await assert_passes(parse("test", f'why = "a test"\n{text}'), tmp_path)

@@ -209,7 +209,10 @@ def _run_and_report(
     trust = " --trust" if options.criteria.commands else ""
     running = f"--running{selector.options()}"
     progress(f"history: {options.history}")
-    if options.criteria.client or any(isinstance(step.action, GuestFault) for step in result.steps):  # needs the images
+    needs_images = options.criteria.client or any(isinstance(step.action, GuestFault) for step in result.steps)
+    if not result.steps:
+        progress("no fault was recorded, so there is nothing to replay")
+    elif needs_images:
         progress(f"replay: hvc run{trust} {running} {shlex.quote(str(schedule))}")
     else:
         progress(f"replay: hvc run{trust} {shlex.quote(str(schedule))}   (add {running} for this lab)")
@@ -276,7 +279,8 @@ def _save_schedule(path: Path, result: ChaosResult) -> None:
     try:
         parse(str(path), text)
     except ScenarioError as error:
-        progress(f"warning: the schedule needs an edit before it can be replayed: {path}:{error.problems[0]}")
+        if result.steps:
+            progress(f"warning: the schedule needs an edit before it can be replayed: {path}:{error.problems[0]}")
 
 
 def _print_verdict(verdict: RunVerdict) -> None:

@@ -13,6 +13,8 @@ from model.formats.counts import count
 from model.history.facts import Fact
 from model.lab.write_scenario import format_scenario
 from model.scenario.actions import describe_action
+from model.scenario.criteria import Criteria
+from model.values import replace
 from sim.explore.campaign import Campaign, SeedResult
 from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
 from sim.explore.timeline import ROUTINE_FACTS, timeline
@@ -62,6 +64,8 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
     name = f"finding-{done.seed}"
     why = f"Found with random seed {done.seed} and shrunk: {shrinker.verdict.broken}"
     scenario = as_scenario(small, name, why)
+    if shrinker.verdict.judged is not None:  # only the verdict has failed, and it needs limits to check outages
+        scenario = replace(scenario, criteria=Criteria())
     if small.plan.real_vms:
         print(
             f"seed {done.seed} still has real VMs, which a scenario simulates as journal VMs, so it may pass; "
@@ -73,11 +77,12 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
     write_private(file, format_scenario(scenario))
     outcome = run(scenario)
     trace_path(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n", encoding="utf-8", newline="\n")
+    problem = outcome.problem or shrinker.verdict.broken
     if as_json:
-        print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": outcome.problem}))
+        print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": problem}))
         return
     print(f"\nseed {done.seed}, shrunk ({small.size()}, {shrinker.runs} runs), in {file}:")
-    for line in timeline(scenario.definition, outcome.performed, outcome.facts, outcome.problem):
+    for line in timeline(scenario.definition, outcome.performed, outcome.facts, problem):
         print(line)
     print(f"See it step by step: hvc sim run --console {file}")
 

@@ -393,9 +393,15 @@ def test_vm_that_a_step_leaves_offline_passes_only_if_it_was_read_back_then(
 def test_group_that_a_step_removes_passes_only_if_it_was_read_back(was_read_back: bool, expected: object) -> None:
     read_back = (rec.ReadBackBegan, rec.ValuesRead, rec.ReadBackEnded)
     history = [record for record in after_a_failover().end() if was_read_back or not isinstance(record, read_back)]
-    history += [rec.StopPlanned("D1"), rec.GroupRemoved("D1")]
+    history += [rec.StopPlanned("D1", removes=True), rec.GroupRemoved("D1")]
     (check,) = (check for check in judge(history).checks if check.name == NO_LOSS)
     assert check.outcome is expected
+
+
+def test_group_that_a_step_has_only_stopped_may_not_vanish() -> None:
+    history = [*after_a_failover().end(), rec.StopPlanned("D1"), rec.GroupRemoved("D1")]
+    (check,) = (check for check in judge(history).checks if check.name == NO_LOSS)
+    assert check.outcome is INCONCLUSIVE
 
 
 def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_next() -> None:
