@@ -86,6 +86,7 @@ class OwedRepairs:
 
     def __init__(self) -> None:
         self._repairs: list[Fault] = []
+        self._undoing: set[op.Operation] = set()  # what would undo the operations since the last full repair
 
     def __bool__(self) -> bool:
         return bool(self._repairs)
@@ -101,6 +102,19 @@ class OwedRepairs:
         """Forget the repairs that an injected fault has made."""
         made = fault.parts(cluster)
         self._repairs = [repair for repair in self._repairs if repair not in made]
+
+    def begin_repair(self) -> None:
+        """Note that a full repair begins, which undoes all earlier operations."""
+        self._undoing.clear()
+
+    def submitted(self, submit: Submit) -> None:
+        """Keep a full repair that is still at work from undoing a later step."""
+        if isinstance(repair := submit.repair(), Submit):
+            self._undoing.add(repair.operation)
+
+    def still_due(self, requests: Iterable[op.Operation]) -> list[op.Operation]:
+        """Return those `readmissions` that undo no later step."""
+        return [request for request in requests if request not in self._undoing]
 
     def unchecked_luns(self, submit: Submit) -> Collection[int]:
         """Return the LUNs that a step leaves to the nodes. A scenario hides a LUN to see what the cluster does."""

@@ -156,9 +156,7 @@ class ChaosRun:
                 recorder.error(f"the watch was not stopped within {seconds:g} s, so it needs a longer timeout")
             verdict = await run.conclude()
         schedule = run.watcher.schedule
-        known = {group.name for snapshot in start for group in snapshot.groups}
-        if served := tuple(stats.vm for stats in verdict.timeline.expected_clients() if stats.vm in known):
-            schedule.expect(run.recovery_s, served=served)
+        schedule.expect(run.recovery_s, served=tuple(stats.vm for stats in verdict.timeline.expected_clients()))
         return _result(run, verdict, start, schedule)
 
 

@@ -6,14 +6,16 @@ import asyncio
 import itertools
 import secrets
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 import aiohttp
 
 from model.cluster.resources import GROUP_KEY_HEADER
+from model.storage.journal import JournalBroken, Record
 from orchestrator.driver.driver import Address
+from runs.recording.journals import stored_value
 from runs.recording.limits import REQUEST_S
 from runs.verdict import records as rec
 from runs.verdict.gaps import ClientStats
@@ -244,6 +246,30 @@ class Probe:
             ended = rec.ReadBackEnded(name)
         self._history.add(ended)
         return ended
+
+    async def read_back_from_disk(
+        self, name: str, read: Callable[[int], Awaitable[list[Record] | JournalBroken]]
+    ) -> bool:
+        """Record the journal that `read` finds from a sequence number on. Raises what `read` raises.
+
+        Return False if the client does not write to a journal.
+        """
+        service = self._clients[name].service
+        if not isinstance(service, JournalClient):
+            return False
+        began = rec.ReadBackBegan(name)
+        found = await read(service.first_to_read())
+        self._history.add(began)  # only now, because it replaces an earlier read-back
+        if isinstance(found, JournalBroken):
+            self._history.add(rec.ReadBackEnded(name, found.reason, damaged=True))
+            return True
+        values = []
+        for record in found:
+            payload = record.payload.decode(errors="replace")
+            values.append(stored_value(record, payload if payload.startswith(self._prefix) else ""))
+        self._history.add(rec.ValuesRead(name, tuple(values)))
+        self._history.add(rec.ReadBackEnded(name))
+        return True
 
     async def verify(self, name: str) -> ReadBackResult:
         """Read a writing client's data back, and compare it with the acknowledged writes."""

@@ -150,10 +150,13 @@ class JournalClient(WritingClient):
         self._oldest = min(sequence, self._oldest or sequence)
         return sequence
 
+    def first_to_read(self, end: int = 1) -> int:
+        """Return the sequence number at which a read-back begins. Without a write of its own, that is near `end`."""
+        return max(1, (self._oldest or end) - self._earlier_records)
+
     async def read(self, session: ClientSession, prefix: str) -> AsyncIterator[tuple[StoredValue, ...]]:
         end = int((await self.get_json(session, DESCRIPTION))["sequence"])
-        first = max(1, (self._oldest or end) - self._earlier_records)
-        for at in range(first, end + 1, PAGE):
+        for at in range(self.first_to_read(end), end + 1, PAGE):
             records = await self.get_json(session, f"records?from={at}&limit={PAGE}")
             yield tuple(_stored_record(record, prefix) for record in records)
 

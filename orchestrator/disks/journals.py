@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 from model.cluster.definition import Role
+from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
-from model.storage.journal import JOURNAL_LBA, JournalBroken, Record, TailFound, TailSearch, capacity, decode, genesis
+from model.storage.journal import (
+    JOURNAL_LBA,
+    JournalBroken,
+    Record,
+    TailFound,
+    TailSearch,
+    capacity,
+    decode,
+    genesis,
+    lba_of,
+)
 from orchestrator.images.vhd_file import OpenVhd
 from orchestrator.observe.observer import Observer
+from orchestrator.operate.storage.lun_blocks import CHUNK_BLOCKS
 from orchestrator.operate.storage.vm_disk import DiskChoice, choose_disks, locate_disks
 
-from .stored_disk import reading
+from .stored_disk import DiskReader, reading
 
 
 def journal_in(image: OpenVhd) -> TailFound | JournalBroken:
@@ -28,11 +40,38 @@ async def records_at(observer: Observer, vm: str, checkpoint: int) -> int:
     """Return the length of a VM's journal in the checkpoint with this id, or 0 if it has none. Raises Failure."""
     disk, *_ = await locate_disks(observer, await choose_disks(observer, vm))
     async with reading(observer, disk, checkpoint) as reader:
-        search = TailSearch(capacity(reader.tree.blocks + 1))
-        found = None
-        while found is None:
-            found = search.feed(await reader.read(*search.next_read()))
+        found = await _find_tail(reader)
     return found.tail.sequence if isinstance(found, TailFound) else 0
+
+
+async def stored_records(observer: Observer, vm: Role, first: int) -> list[Record] | JournalBroken:
+    """Return the records on a VM's disk, from the sequence number `first` on. Raises Failure.
+
+    The disk's layers must not change meanwhile.
+    """
+    (disk,) = await locate_disks(observer, DiskChoice(vm.name, vm, vm.disk.id))
+    records: list[Record] = []
+    async with reading(observer, disk) as reader:
+        found = await _find_tail(reader)
+        if isinstance(found, JournalBroken):
+            return found
+        end = found.tail.sequence + 1
+        for start in range(first, end, CHUNK_BLOCKS):
+            data = await reader.read(lba_of(start), min(CHUNK_BLOCKS, end - start))
+            for sequence, at in enumerate(range(0, len(data), BLOCK_BYTES), start):
+                record = decode(data[at : at + BLOCK_BYTES])
+                if record is None:
+                    return JournalBroken(f"block {lba_of(sequence)} does not contain record {sequence}")
+                records.append(record)
+    return records
+
+
+async def _find_tail(reader: DiskReader) -> TailFound | JournalBroken:
+    search = TailSearch(capacity(reader.tree.blocks + 1))
+    found = None
+    while found is None:
+        found = search.feed(await reader.read(*search.next_read()))
+    return found
 
 
 def first_record_in(image: OpenVhd) -> Record | None:

@@ -26,6 +26,7 @@ from model.values import replace
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
 from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
+from orchestrator.disks.journals import stored_records
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
@@ -211,6 +212,24 @@ class RunRecorder(Recorder):
             await self.probe.until(lambda: stats.is_served_since(since_s), REQUEST_S)
         if stats.is_served_since(since_s):
             await self.probe.read_back(group.client)
+        else:
+            await self._read_disk(group.client)
+
+    async def _read_disk(self, client: str) -> bool:
+        """Read the writes of a built-in VM back from the array. Return False if that is not possible now."""
+        hosts = self.clusters[rec.HOSTS]
+        followed = next((group for group in hosts.clients.groups.values() if group.client == client), None)
+        if followed is None:
+            return False
+        try:
+            snapshot = await hosts.observer.poll()
+            group = snapshot.group(followed.role.name)
+            move = snapshot.storage_move(followed.role.name)
+            if group is None or group.disk_job is not None or (move is not None and move.state.active):
+                return False  # its layers may change while they are read
+            return await self.probe.read_back_from_disk(client, partial(stored_records, hosts.observer, followed.role))
+        except Failure:
+            return False
 
     async def finish(self, *, interrupted: bool = False) -> None:
         await super().finish(interrupted=interrupted)
@@ -225,11 +244,19 @@ class RunRecorder(Recorder):
     async def _read_back(self, clients: Sequence[str]) -> None:
         limit = asyncio.Semaphore(PARALLEL_READ_BACKS)
 
+        retired = self.timeline.retired_clients()
+        unread = set(retired)
+
         async def read_back(client: str) -> None:
             async with limit:
-                await self.probe.read_back(client)
+                if client not in retired:
+                    await self.probe.read_back(client)
+                elif await self._read_disk(client):
+                    unread.remove(client)
 
         await asyncio.gather(*map(read_back, clients))
+        if unread:
+            self.note(f"{listed(sorted(unread))}: stopped or removed by a step, so read back only before it")
 
     def _unmeasured(self) -> list[list[str]]:
         return [cluster.clients.unmeasured(cluster.snapshot.definition) for cluster in self.clusters]

@@ -21,7 +21,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
 from runs.recording.schedule import FaultSchedule
-from runs.recording.visible_faults import VisibleFault, broken_vm, link_fault, nested_node_fault, stopped_group
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
 from runs.verdict import records as rec
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
 from runtime.process.link_store import wall_clock_us
@@ -169,7 +169,8 @@ class FaultWatcher:
                 yield link_fault(snapshot.definition, rule)
             if cluster.number != rec.HOSTS:
                 yield from _guest_node_faults(cluster)
-            yield from _broken_vms(cluster)
+            runs = chain.from_iterable(reply.runs for reply in snapshot.replies.values())
+            yield from self._recorder.broken_vms(cluster, (run.group for run in runs if run.broken))
             for followed in cluster.clients.groups.values():
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
@@ -245,13 +246,6 @@ class FaultWatcher:
     def _notice_recovery(self) -> None:
         clusters = self._recorder.clusters
         self._recorder.notice_recovery(lambda: not any(cluster.snapshot.unhealthy() for cluster in clusters))
-
-
-def _broken_vms(cluster: ClusterEvidence) -> Iterator[VisibleFault]:
-    for reply in cluster.snapshot.replies.values():
-        for run in reply.runs:
-            if run.broken and (group := cluster.clients.named(run.group)) is not None:
-                yield broken_vm(group)
 
 
 def _guest_node_faults(cluster: ClusterEvidence) -> Iterator[VisibleFault]:

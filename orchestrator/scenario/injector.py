@@ -279,6 +279,7 @@ class LabFaultInjector:
         self._has_paused_node |= submit.kind is op.Pause
         at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
         await self._before(submit)
+        self.owed.submitted(submit)
         request = await self.requests.prepared(submit, at, self.owed.unchecked_luns(submit))
         self._last_request = self._later(self._reply(submit.operation, request), "a step's request")
         if at is not None and submit.kind in (op.Stop, op.Shutdown):
@@ -297,6 +298,7 @@ class LabFaultInjector:
     async def repair_all(self, *, start: bool = True) -> None:
         """Do what `undo_faults` does, and put all nodes and volumes back into service in the background."""
         self._owns_links = True
+        self.owed.begin_repair()
         self._later(self._readmit_all(await self.undo_faults(start=start)), "resume all nodes")
 
     async def undo_faults(self, *, start: bool) -> set[str]:
@@ -331,6 +333,7 @@ class LabFaultInjector:
                 quarantined=(row.name for row in rows if row.status is NodeStatus.QUARANTINED),
                 volumes=best.volumes if best is not None and rows else (),
             )
+            requests = self.owed.still_due(requests)
             if rows:
                 joining &= {row.name for row in rows if not row.active}
                 joining -= set(await self._in_state(ProcessState.DEAD))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Container
 from contextlib import suppress
 from itertools import count
@@ -54,6 +55,7 @@ class StepRequests:
         self._observer = observer
         self.recorder: RunRecorder | None = None
         """Learns which writes a step gives up on purpose."""
+        self._taken_s: dict[tuple[str, int], float] = {}  # when a step asked for each checkpoint, by VM key and id
 
     async def prepared(self, submit: Submit, at: NodeId | None, unchecked: Container[int]) -> Awaitable[RequestReply]:
         """Do the lab's part of an operation, as `prepare` describes it. Return the rest, which sends it to `at`."""
@@ -71,6 +73,8 @@ class StepRequests:
             return asyncio.sleep(0, unsent_reply(error))
         if isinstance(operation, op.Stop | op.Shutdown):
             return reply_to(self._stop(operation, at))
+        if isinstance(operation, op.TakeCheckpoint):
+            return self._take_checkpoint(operation, at, retry=submit.retry)
         if isinstance(operation, op.RestoreCheckpoint):
             with suppress(Failure):  # without that checkpoint, the leader refuses the request
                 checkpoint = await self._common_checkpoint(operation)
@@ -106,6 +110,17 @@ class StepRequests:
             at = nodes[next(turns) % len(nodes)].id
             await asyncio.sleep(POLL_S)
 
+    async def _take_checkpoint(self, operation: op.TakeCheckpoint, at: NodeId | None, *, retry: bool) -> RequestReply:
+        """Send the request, and remember its time, because the checkpoint must have all earlier writes."""
+        asked_s = time.monotonic()
+        reply = await self._send(operation, at, retry=retry)
+        if reply.code == OK:
+            with suppress(Failure):  # a later step has removed it
+                vm = find_vm(self._observer, operation.vm)
+                taken = await checkpoints.lookup(self._observer, vm.name, operation.name)
+                self._taken_s.setdefault((vm.key, taken.id), asked_s)
+        return reply
+
     async def _common_checkpoint(self, operation: op.RestoreCheckpoint) -> int:
         """Return the id of the latest ancestor of both the VM's disks and the checkpoint to restore, or 0."""
         vm = await state(self._observer, find_vm(self._observer, operation.vm).name)
@@ -135,7 +150,8 @@ class StepRequests:
                 records = await self._kept_records(operation.vm, checkpoint)
             except Failure as error:
                 return RequestReply(NO_REPLY, f"the writes that the restore discards are unknown: {error.text}")
-        self.recorder.history.add(WritesDiscarded(group.client, records))
+        taken_s = self._taken_s.get((group.role.key, checkpoint), 0.0)
+        self.recorder.history.add(WritesDiscarded(group.client, records, taken_s))
         return reply
 
     async def _stop(self, operation: op.Stop | op.Shutdown, at: NodeId | None) -> str:

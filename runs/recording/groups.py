@@ -33,6 +33,8 @@ class FollowedGroup:
     client: str
     role: Role
     kind: ClientKind
+    broken_s: float | None = None
+    """When an injected fault was last known to be in force in the VM."""
 
 
 class FollowedGroups:

@@ -8,16 +8,16 @@ from __future__ import annotations
 import contextlib
 import itertools
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
 from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
-from model.scenario.actions import Action, describe_action
+from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.criteria import Criteria
-from model.scenario.faults import Fault, FaultImpact, RepairAll
+from model.scenario.faults import BreakVm, Fault, FaultImpact, RepairAll
 from model.scenario.injection import GroupStop, owed_repairs
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
@@ -31,7 +31,7 @@ from runs.verdict.timeline import RunTimeline
 from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
-from .visible_faults import is_watched
+from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
 """How often a recorder looks at each cluster."""
@@ -123,10 +123,6 @@ class Recorder(ABC):
         """Tell the user about a wait that takes real time."""
         return contextlib.nullcontext(_UnseenWait())
 
-    def _unreadable_clients(self) -> set[str]:
-        """Return the clients whose groups a step has stopped, so that they cannot be read back at the end."""
-        return self.timeline.retired_clients()
-
     async def _judge(self) -> RunVerdict:
         return judge(self.history)
 
@@ -195,12 +191,29 @@ class Recorder(ABC):
             self._end_repaired_steps(action, cluster)
         if is_watched(action):
             return
+        if isinstance(action, BreakVm) and action.damages_disk and (group := self.group(action.target)) is not None:
+            group.broken_s = self.clock.now_s()  # the VM may never be seen to run with it
+        if isinstance(action, Submit):
+            action = Submit(action.operation)  # how it was sent does not matter
         impact = action.takes_away(cluster).impact
         number = self.begin_fault(action.category, describe_action(action), impact, age_s=age_s)
         if isinstance(action, Fault) and (repairs := owed_repairs(action, cluster)):
             self._unrepaired_steps[number] = set(repairs)
         else:
             self.end_fault(number)
+
+    def broken_vms(self, cluster: RecordedCluster, seen_broken: Iterable[str]) -> Iterator[VisibleFault]:
+        """Yield the VMs that are broken. One that its fault keeps from starting stays so until it serves again."""
+        for group in filter(None, map(cluster.clients.named, seen_broken)):
+            group.broken_s = self.clock.now_s()
+        for group in cluster.clients.groups.values():
+            stats = self.timeline.clients.get(group.client)
+            if group.broken_s is None or stats is None:
+                continue
+            if stats.is_served_since(group.broken_s + POLL_S):  # an earlier reply may precede the fault
+                group.broken_s = None
+            else:
+                yield broken_vm(group)
 
     def _end_repaired_steps(self, fault: Fault, cluster: ClusterDefinition) -> None:
         for number, repairs in list(self._unrepaired_steps.items()):
@@ -302,10 +315,8 @@ class Recorder(ABC):
         """Stop the clients, and record the final evidence: the stored data, the last facts and the array's journal."""
         await self._stop_clients()
         self.history.add(rec.RunEnded(interrupted, at_s=self.clock.now_s()))
-        if retired := self._unreadable_clients():
-            self.note(f"{listed(sorted(retired))}: stopped or removed by a step, so read back only before it")
         with self._waiting_for("the acknowledged writes to be read back"):
-            gone = self.timeline.removed | retired
+            gone = self.timeline.removed
             await self._read_back([client for client in self.timeline.clients if client not in gone])
             await self.catch_up()
         for unmeasured in filter(None, self._unmeasured()):

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from model.cluster.definition import ClusterDefinition
-from model.scenario.actions import Action
+from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
+from model.operations import Ref
+from model.scenario.actions import Action, Submit, describe_action
+from model.scenario.faults import BreakVm, GuestFault
+from model.scenario.guest_aims import AIMS
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
 from runs.clock import Clock
@@ -25,10 +29,17 @@ class FaultSchedule:
         self._clock = clock
         self._time_scale = clusters[0].properties.time_scale
         self._guest_nodes = guest_node_names(clusters)
+        self._groups: set[str] = set()
+        for cluster in clusters:
+            self._groups.update(group.name for group in cluster.groups)
         self._caught_up_s = clock.now_s()
 
     def action(self, action: Action) -> None:
-        self.steps.append(accepting_any_reply(ScenarioStep(action)))
+        """Add a step, unless it names a group that the lab did not have at the start."""
+        if self._groups.issuperset(_groups_in(action)):
+            self.steps.append(accepting_any_reply(ScenarioStep(action)))
+        else:
+            self.omitted.append(f"the step '{describe_action(action)}', whose VM was added or renamed during the run")
 
     def wait(self, real_s: float) -> None:
         steps = self.steps
@@ -45,6 +56,17 @@ class FaultSchedule:
     def expect(self, real_s: float, *, healthy: bool = False, served: tuple[str, ...] = ()) -> None:
         """Add an expectation. A guest node has no clients of its own, so it only has to be online."""
         online = tuple(vm for vm in served if vm in self._guest_nodes)
-        served = tuple(vm for vm in served if vm not in online)
+        served = tuple(vm for vm in served if vm in self._groups and vm not in online)
+        if not (healthy or online or served):
+            return
         expectation = Expectation(round(real_s / self._time_scale, 1), healthy=healthy, online=online, served=served)
         self.steps.append(ScenarioStep(expect=expectation))
+
+
+def _groups_in(action: Action) -> Sequence[str]:
+    if isinstance(action, Submit):
+        names = action.names(Ref.VM, Ref.GROUP, Ref.ANY_GROUP, Ref.GROUP_OR_RESOURCE)
+        return [name for name in names if name not in (CORE_GROUP, AVAILABLE_STORAGE)]
+    if isinstance(action, GuestFault):
+        return [vm for vm in action.vms if vm not in AIMS]
+    return [action.target] if isinstance(action, BreakVm) else []

@@ -264,7 +264,8 @@ def check_recovery(timeline: RunTimeline) -> CheckResult:
     for recovery in timeline.recoveries:
         if recovery.problems:
             period = Gap(recovery.since_s, recovery.at_s)
-            names = listed([fault.began.text for fault in timeline.faults_during(period)] or ["everything"])
+            faults = [fault for fault in timeline.root_faults() if period.covered_s([fault.period])]
+            names = listed(list(dict.fromkeys(fault.began.text for fault in faults)) or ["everything"])
             text = f"{period.seconds:.0f} s after the repair of {names}: {summarize(recovery.problems)}"
             problem = CheckResult(RECOVERS, FAILED, text, period=period)
             return _too_busy(problem) if period.covered_s(timeline.stalls) > period.seconds / 2 else problem

@@ -72,6 +72,8 @@ class FailoverTracker:
         self.blocked: list[Gap] = []
         self.group_wait_s = 0.0
         self.quorum = True
+        self.broken: set[str] = set()
+        """The clients whose VMs have an injected fault of their own."""
         self._down_before: set[str] = set()
         """The clients whose groups could not start even while no host was lost. No failover would help them."""
 
@@ -84,6 +86,12 @@ class FailoverTracker:
         """Forget a group that no longer exists."""
         self.conditions.pop(client, None)
         self._end(client, at_s, FailoverEnding.WAIVED)
+
+    def broke(self, client: str, at_s: float) -> None:
+        """Process the beginning of a VM's own fault. That, and no lost host, is then why the VM is down."""
+        self.broken.add(client)
+        if client in self.pending and self.pending[client].displaced:
+            self._end(client, at_s, FailoverEnding.WAIVED)
 
     def observe(self, seen: ClusterObserved, *, must_keep_quorum: bool) -> None:
         """Process a change. With `must_keep_quorum`, losing quorum does not waive a failover."""
@@ -108,7 +116,7 @@ class FailoverTracker:
                 self._end(client, seen.at_s, FailoverEnding.LEFT_OFFLINE)
             if not condition.obstacle:
                 self._down_before.discard(client)
-            elif not seen.lost:
+            elif not seen.lost or client in self.broken:
                 self._down_before.add(client)
             if is_blocked or not condition.wanted:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)

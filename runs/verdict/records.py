@@ -160,10 +160,15 @@ class RequestEnded(_Record):
 
 
 class WritesDiscarded(_Record):
-    """The run has restored a checkpoint, and so given up the writes after this sequence number."""
+    """The run has restored a checkpoint, and so given up the writes after this sequence number.
+
+    Attributes:
+        taken_s: When the run asked for the checkpoint, if it did. No write from before that time is given up.
+    """
 
     client: str
     after: int
+    taken_s: float = 0.0
 
 
 class StoredValue(Value, omit_defaults=True):

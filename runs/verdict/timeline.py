@@ -119,10 +119,9 @@ class RunTimeline:
             case rec.FaultsPlanned():
                 self.planned_faults = record.faults
             case rec.FaultBegan():
-                self.faults[record.fault] = FaultPeriod(record)
+                self._fault_began(record)
             case rec.FaultEnded():
-                self.faults[record.fault].repaired_s = record.at_s
-                self.faults[record.fault].no_effect = record.no_effect
+                self._fault_ended(record)
             case rec.RecoveryEnded():
                 self._recovery(record)
             case rec.MachineBusy():
@@ -145,6 +144,18 @@ class RunTimeline:
                 self._fact(record)
             case _:
                 self._guests(record)
+
+    def _fault_began(self, record: rec.FaultBegan) -> None:
+        self.faults[record.fault] = FaultPeriod(record)
+        if record.kind == BROKEN_VM and (cluster := self.cluster_of(record.client)) is not None:
+            cluster.broke(record.client, record.at_s)
+
+    def _fault_ended(self, record: rec.FaultEnded) -> None:
+        fault = self.faults[record.fault]
+        fault.repaired_s = record.at_s
+        fault.no_effect = record.no_effect
+        if fault.began.kind == BROKEN_VM and (cluster := self.cluster_of(fault.began.client)) is not None:
+            cluster.broken.discard(fault.began.client)
 
     def _fact(self, record: rec.FactLogged) -> None:
         self.facts += 1
@@ -209,7 +220,9 @@ class RunTimeline:
     def last_change_s(self) -> float:
         """When the last fault was injected or repaired, or else the start of the run."""
         times = [fault.began.at_s for fault in self.faults.values()]
-        times += [fault.repaired_s for fault in self.faults.values() if fault.repaired_s < math.inf]
+        # Nothing happens to the lab when a broken VM is found to serve again.
+        repaired = (fault for fault in self.faults.values() if fault.began.kind != BROKEN_VM)
+        times += [fault.repaired_s for fault in repaired if fault.repaired_s < math.inf]
         return max(times, default=self.begin_s)
 
     def root_faults(self) -> list[FaultPeriod]:

@@ -9,6 +9,7 @@ The values are compared in a temporary database on disk, so memory does not grow
 from __future__ import annotations
 
 import contextlib
+import math
 import sqlite3
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -39,6 +40,7 @@ _LOST: Final = f"""
         select 1 from stored where (client, value, sequence) = (written.client, written.value, written.sequence))
 """
 _OVERWRITTEN: Final = f"select count(*) - count(distinct sequence) {_DUE} and sequence"
+_DISCARD: Final = "update written set acknowledged = false where client = ? and sequence > ? and at_s >= ?"
 _STORED_TWICE: Final = "select value from stored where client = :client group by value having count(*) > 1"
 _NEVER_WRITTEN: Final = """
     select value from stored where client = :client except select value from written
@@ -130,8 +132,7 @@ def compare_writes(history: Iterable[rec.HistoryRecord]) -> dict[str, ReadBackRe
                     database.execute("insert into removed values (?)", (record.client,))
                 case rec.WritesDiscarded():
                     restores.append(record)
-                    statement = "update written set acknowledged = false where client = ? and sequence > ?"
-                    database.execute(statement, (record.client, record.after))
+                    database.execute(_DISCARD, (record.client, record.after, record.taken_s))
                 case rec.ReadBackBegan():
                     read_backs[record.client] = _ReadBack(record.at_s)
                     database.execute("delete from stored where client = ?", (record.client,))
@@ -232,9 +233,9 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     remedy = "make sure that it is online and that its disk has room"
     if stats.first_s is None or stats.last_write_s is None:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write", remedy)
-    has_early_fault = any(
-        timeline.started_s[vm] < fault.began.at_s < stats.first_s for fault in timeline.faults.values()
-    )
+    # A VM that is added later has missed some faults anyway, and the next step may come before its first write.
+    first_fault_s = min((fault.began.at_s for fault in timeline.faults.values()), default=math.inf)
+    has_early_fault = timeline.started_s[vm] < first_fault_s < stats.first_s
     was_awaited = timeline.began.criteria is not None  # a scenario with fixed times does not wait for its clients
     if was_awaited and has_early_fault:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write before the faults", remedy)

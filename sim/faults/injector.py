@@ -333,6 +333,7 @@ class FaultInjector:
 
     def _submit(self, submit: Submit) -> None:
         operation, receiver = submit.operation, self._receiver(submit)
+        self.owed.submitted(submit)
         if isinstance(operation, op.Stop | op.Shutdown):
             self._stop(receiver, operation)
             return
@@ -385,6 +386,7 @@ class FaultInjector:
 
     def _repair_all(self) -> None:
         world = self._world
+        self.owed.begin_repair()
         world.link_table.heal()
         world.link_table.set_brokers(world.initial.buses, alive=True)
         world.array.crash_in = None
@@ -437,6 +439,7 @@ class FaultInjector:
             quarantined=(m.name for m in members if m.quarantined),
             volumes=tuple(leader.core.volumes.views()) if leader and not leader.core.definition.bare else (),
         )
+        requests = self.owed.still_due(requests)
         if leader is not None:
             for operation in requests:
                 self.requests.send(leader, operation)

@@ -17,6 +17,7 @@ from runs.clock import Clock
 from runs.recording.array import RecordedArray
 from runs.recording.cluster import RecordedCluster
 from runs.recording.groups import FollowedGroup
+from runs.recording.journals import stored_value
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
 from san.core.interface import JournalEntry
@@ -145,15 +146,8 @@ class RecordedWorld(RecordedCluster, WorldListener):
         values = []
         try:
             for record in StoredJournal(self.world.array, self._known_tree(group.role.disk)).records():
-                stored = rec.StoredValue(
-                    self.clients.values.get(record.payload, ""),
-                    sequence=record.sequence,
-                    fencing_token=record.fencing_token,
-                    previous=f"{record.previous:016x}",
-                    checksum=f"{record.checksum:016x}",
-                    after_restore=record.after_restore,
-                )
-                values.append(stored)
+                written = self.clients.values.get(record.payload, "")
+                values.append(stored_value(record, written))
         except JournalDamaged as error:
             ended = rec.ReadBackEnded(group.client, str(error), damaged=True, at_s=now_s)
         self._history.add(rec.ValuesRead(group.client, tuple(values), at_s=now_s))

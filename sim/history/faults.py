@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess
-from runs.recording.visible_faults import VisibleFault, broken_vm, link_fault, nested_node_fault, stopped_group
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
 from runs.verdict.records import HOSTS
 from sim.checkers.lab_state import stopped_processes
-from sim.world.machine import Machine
 
 from .cluster import RecordedWorld
 
@@ -24,8 +23,8 @@ def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
     for rule in world.link_table.rules:
         yield link_fault(definition, rule)
     for machine in nodes.values():
-        if machine.alive:
-            yield from _faults_on(cluster, machine)
+        if machine.alive and any(path.held for path in machine.links.values()):
+            yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
     for followed in cluster.clients.groups.values():
         condition = cluster.conditions.get(followed.client)
         if condition is not None and not condition.wanted:
@@ -33,10 +32,8 @@ def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
             yield stopped_group(followed, is_paused=group is not None and group.paused)
 
 
-def _faults_on(cluster: RecordedWorld, machine: Machine) -> Iterator[VisibleFault]:
-    """Yield the faults of a running host and of its VMs that last until something ends them."""
-    if any(path.held for path in machine.links.values()):
-        yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
-    for name, vm in machine.vms.items():
-        if vm.injected.is_broken and (group := cluster.clients.named(name)) is not None:
-            yield broken_vm(group)
+def seen_broken(cluster: RecordedWorld) -> Iterator[str]:
+    """Yield the VMs that run with an injected fault."""
+    for machine in cluster.world.machines.values():
+        if machine.alive:
+            yield from (name for name, vm in machine.vms.items() if vm.injected.is_broken)

@@ -31,7 +31,7 @@ from sim.checkers.lab_state import cluster_view
 
 from .clients import RecordedClients
 from .cluster import RecordedWorld
-from .faults import visible_faults
+from .faults import seen_broken, visible_faults
 
 POLL_US: Final = round(POLL_S * US_PER_S)
 
@@ -131,7 +131,8 @@ class SimulatedRecorder(Recorder):
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}
         for cluster in self.clusters if self._watches_faults else ():
-            visible |= {fault.text: fault for fault in visible_faults(cluster)}
+            found = (*visible_faults(cluster), *self.broken_vms(cluster, seen_broken(cluster)))
+            visible |= {fault.text: fault for fault in found}
         for text in [text for text in self._in_force if text not in visible]:
             self.end_fault(self._in_force.pop(text))
         for text, fault in visible.items():
@@ -155,9 +156,6 @@ class SimulatedRecorder(Recorder):
         """Only record the intention. A disk is read when its VM is removed, or else at the end of the run."""
         if (group := self.group(stop.group)) is not None:
             self.history.add(rec.StopPlanned(group.client, stop.removes, at_s=self.clock.now_s()))
-
-    def _unreadable_clients(self) -> set[str]:
-        return set()
 
     async def explain(self, client: str) -> None:
         for cluster in self.clusters:

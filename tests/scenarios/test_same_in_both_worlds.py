@@ -45,6 +45,33 @@ STEPS = {
     "VM is turned off": """
         { do = "power_vm", vm = "D1", action = "turn-off", expect = { within_s = 30, down = "D1" } },
     """,
+    "broken VM is taken offline": """
+        { do = "break_vm", target = "D1", fault = "os-corruption", expect = { within_s = 60, unserved = "D1" } },
+        { wait_s = 10 },
+        { do = "offline", name = "D1", retry = true },
+    """,
+    "broken VM is removed": """
+        { do = "break_vm", target = "D1", fault = "app-corruption", expect = { within_s = 60, unserved = "D1" } },
+        { wait_s = 10 },
+        { do = "remove_vm", name = "D1", force = true, retry = true },
+    """,
+    "damaged disk accounts for the outage until its restore": """
+        { do = "kill", target = "HyperV-1", wait_s = 40 },
+        { do = "take_checkpoint", vm = "D1", name = "good", retry = true },
+        { do = "break_vm", target = "D1", fault = "os-corruption", wait_s = 150 },
+        { do = "restore_checkpoint", vm = "D1", name = "good", retry = true },
+        { do = "online", name = "D1", retry = true, reply = "any" },
+    """,
+    "step comes before the first write of a new VM": """
+        { do = "add_vm", name = "New", retry = true },
+        { do = "power_vm", vm = "New", action = "reset", retry = true },
+        { do = "kill", target = "HyperV-1" },
+    """,
+    "repair does not undo a later step": """
+        { do = "repair" },
+        { do = "pause", name = "HyperV-2", retry = true },
+        { expect = { within_s = 20, hold = true, node = "HyperV-2", state = "PAUSED" } },
+    """,
     "names are in lower case": """
         { remember = true, do = "kill", target = "hyperv-1" },
         { expect = { within_s = 90, moved = "d1", node = "hyperv-1", state = "DOWN" } },

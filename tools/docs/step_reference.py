@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from model.operations import OPERATIONS, Operation
 from model.operations.definition import Field, Ref
 from model.scenario.actions import describe_action, name_of
-from model.scenario.faults import FAULTS, Fault
+from model.scenario.faults import FAULTS, Fault, GuestFault
 from model.scenario.old_spellings import OLD_STEPS
 from model.values import replace
 
@@ -59,6 +59,8 @@ def _section(kind: type[Operation | Fault]) -> Iterator[str]:
         fields = [_in_step(kind, field) for field in fields]
         if kind.SIMULATED_ONLY:
             summary += f" Simulator only: {kind.SIMULATED_ONLY}."
+        if issubclass(kind, GuestFault) and kind.NEEDS_GUEST:
+            summary += " Not in the simulator, which runs no guest operating system."
     yield from (f"## `{name_of(kind)}`", "", summary, "")
     if fields:
         yield from (*_HEAD, *map(_row, fields), "")

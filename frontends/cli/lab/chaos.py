@@ -54,7 +54,7 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     metavar="NAME,...",
     help="Attack only these parts of the lab.",
 )
-@click.option("--list", "only_list", is_flag=True, help="List this lab's kinds and targets, and inject nothing.")
+@click.option("--list", "only_list", is_flag=True, help="List all of this lab's kinds and targets, and inject nothing.")
 @click.option("--risky", is_flag=True, help="Also take away the array or a majority of the votes.")
 @click.option(
     "--overlap", type=click.IntRange(1, 8), default=1, metavar="N", help="With --risky: up to N faults at once."

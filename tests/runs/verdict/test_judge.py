@@ -398,6 +398,18 @@ def test_group_that_a_step_removes_passes_only_if_it_was_read_back(was_read_back
     assert check.outcome is expected
 
 
+@pytest.mark.parametrize(("taken_s", "lost"), [(0.5, 0), (1.5, 1)])
+def test_restore_gives_up_no_write_from_before_its_checkpoint(taken_s: float, lost: int) -> None:
+    history: list[rec.HistoryRecord] = [
+        rec.ClientStarted("D1", rec.ClientKind.WRITER, 1.0, at_s=0),
+        rec.RequestEnded("D1", 1, rec.RequestOutcome.ACKNOWLEDGED, value="a", sequence=1, at_s=1),
+        rec.WritesDiscarded("D1", 0, taken_s, at_s=2),
+        rec.ReadBackBegan("D1", at_s=3),
+        rec.ReadBackEnded("D1", at_s=3),
+    ]
+    assert compare_writes(history)["D1"].lost == lost
+
+
 def test_group_that_a_step_has_only_stopped_may_not_vanish() -> None:
     history = [*after_a_failover().end(), rec.StopPlanned("D1"), rec.GroupRemoved("D1")]
     (check,) = (check for check in judge(history).checks if check.name == NO_LOSS)
