@@ -230,8 +230,10 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     for names, elsewhere in ((expect.moved, True), (expect.restarted, False)):
         for name in _names(names, remembered):
             group, before = seen.groups.get(name), remembered.groups.get(name)
-            if group is None or before is None or group.state != "ONLINE":
+            if group is None or group.state != "ONLINE":
                 return f"{name} is {group}"
+            if before is None:
+                return f"{name} did not exist at the last `remember`"
             if group.fencing_token <= before.fencing_token or (group.owner != before.owner) is not elsewhere:
                 return f"{name} was {before} and is {group}"
             if seen.running.get(name, ()) != (group.owner,):

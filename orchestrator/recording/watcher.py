@@ -21,7 +21,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
 from runs.recording.schedule import FaultSchedule
-from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group, volume_faults
 from runs.verdict import records as rec
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
 from runtime.process.link_store import wall_clock_us
@@ -169,6 +169,7 @@ class FaultWatcher:
                 yield link_fault(snapshot.definition, rule)
             if cluster.number != rec.HOSTS:
                 yield from _guest_node_faults(cluster)
+            yield from volume_faults(snapshot)
             runs = chain.from_iterable(reply.runs for reply in snapshot.replies.values())
             yield from self._recorder.broken_vms(cluster, (run.group for run in runs if run.broken))
             for followed in cluster.clients.groups.values():

@@ -8,7 +8,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
 from model.cluster.properties import resiliency_us
-from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, ResourceState
 from model.cluster.votes import majority
 from model.links.carried import carried_faults
 from model.links.table import LinkKind, LinkRule
@@ -81,6 +81,8 @@ class GroupConditions:
         self._cluster = cluster
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
+        volumes = () if cluster.best is None else cluster.best.volumes
+        self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
 
     def of(self, role: Role, group: GroupView, *, extra_s: float) -> GroupCondition:
@@ -110,7 +112,7 @@ class GroupConditions:
         return self._stranded.get(group.name, "")
 
     def _obstacle(self, group: GroupView) -> str:
-        if group.problem is None:
+        if group.problem is None or group.lun in self._offline_luns:  # no host could run it there
             return ""
         owner = self._cluster.node(group.owner)
         is_unplaced = owner is None or owner.state is NodeState.DOWN or group.state is GroupState.OFFLINE

@@ -32,14 +32,16 @@ class FaultSchedule:
         self._groups: set[str] = set()
         for cluster in clusters:
             self._groups.update(group.name for group in cluster.groups)
+        self._volumes = {volume.name for volume in clusters[0].volumes}
         self._caught_up_s = clock.now_s()
 
     def action(self, action: Action) -> None:
-        """Add a step, unless it names a group that the lab did not have at the start."""
-        if self._groups.issuperset(_groups_in(action)):
+        """Add a step, unless it names a group or volume that the lab did not have at the start."""
+        volumes = action.names(Ref.VOLUME) if isinstance(action, Submit) else []
+        if self._groups.issuperset(_groups_in(action)) and self._volumes.issuperset(volumes):
             self.steps.append(accepting_any_reply(ScenarioStep(action)))
         else:
-            self.omitted.append(f"the step '{describe_action(action)}', whose VM was added or renamed during the run")
+            self.omitted.append(f"the step '{describe_action(action)}', whose target was added or renamed")
 
     def wait(self, real_s: float) -> None:
         steps = self.steps

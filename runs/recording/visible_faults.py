@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import ResourceState
 from model.links.names import describe_effect, describe_links
 from model.links.table import LinkRule
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
 from model.scenario.link_changes import fault_of
+from model.status.cluster_view import ClusterView
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
 
 from .groups import FollowedGroup
@@ -59,6 +62,17 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
 def broken_vm(group: FollowedGroup) -> VisibleFault:
     """Return the fault for a VM in which what `BreakVm` has done is still in force."""
     return VisibleFault(BROKEN_VM, f"{group.client} is broken", FaultImpact.LASTING, client=group.client)
+
+
+def volume_faults(cluster: ClusterView) -> Iterator[VisibleFault]:
+    """Yield the faults of the shared volumes that an operator has filled or taken offline."""
+    for volume in () if cluster.best is None else cluster.best.volumes:
+        if volume.space.filler:
+            fill = Submit(op.FillVolume(volume.name), retry=True)
+            yield VisibleFault(fill.category, f"{volume.name} is full", FaultImpact.LASTING, fill)
+        if volume.resource is ResourceState.OFFLINE:
+            offline = Submit(op.OfflineVolume(volume.name, force=True), retry=True)
+            yield VisibleFault(offline.category, f"{volume.name} is offline", FaultImpact.LASTING, offline)
 
 
 def stopped_group(group: FollowedGroup, *, is_paused: bool) -> VisibleFault:

@@ -16,11 +16,13 @@ from model import operations as op
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
     US_PER_S,
+    GroupState,
     LunId,
     NodeId,
 )
 from model.cluster.votes import Voter
 from model.errors import Failure
+from model.formats.wording import listed
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import (
     BreakVm,
@@ -287,7 +289,11 @@ class FaultInjector:
         with _finding_targets():
             vms = aimed_vms(cluster, fault.vms, default_members(cluster), leader="")
         leader = self.machine(LEADER)
-        paused = {group.name for group in leader.view().groups if group.paused}
+        groups = [group for group in leader.view().groups if group.name in vms]
+        down = [group.name for group in groups if group.state is not GroupState.ONLINE]
+        if down and not fault.IS_REPAIR:
+            raise NoSuchTarget(f"not running: {listed(down)}")
+        paused = {group.name for group in groups if group.paused}
         for vm in vms:
             if isinstance(fault, CutGuestPower) or (vm in paused) is isinstance(fault, ResumeGuests):
                 self._effects += 1

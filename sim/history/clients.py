@@ -36,6 +36,10 @@ class _Request:
     sent_s: float
 
 
+def _takes_no_requests(role: Role) -> bool:
+    return bool(role.resources) or not role.vm.adapter_connected
+
+
 def _is_instance_of(vm: VmInstance, role: Role) -> bool:
     return vm.group == role.name and vm.start.disks[0].known.disk == role.disk.id
 
@@ -90,8 +94,9 @@ class RecordedClients(FollowedGroups, ClientListener):
 
     def _add(self, role: Role) -> FollowedGroup:
         kind = rec.ClientKind.WRITER
-        if role.resources or not role.vm.adapter_connected:
-            kind = rec.ClientKind.STATE
+        if _takes_no_requests(role):
+            # The state of a role stands for the replies of its service, so that the limits apply as in a real run.
+            kind = rec.ClientKind.READER if role.service else rec.ClientKind.STATE
         elif role.vm.is_real:
             kind = rec.ClientKind.READER
         group = FollowedGroup(free_name(role.name, self._timeline.clients), role, kind)
@@ -101,7 +106,7 @@ class RecordedClients(FollowedGroups, ClientListener):
         return group
 
     def _start(self, group: FollowedGroup) -> None:
-        interval_s = STATE_INTERVAL_S if group.kind is rec.ClientKind.STATE else self._world.clients.interval_s
+        interval_s = STATE_INTERVAL_S if _takes_no_requests(group.role) else self._world.clients.interval_s
         disk = f"{disk_identity(group.role)} of cluster {self._cluster}"
         self._history.add(
             rec.ClientStarted(group.client, group.kind, interval_s, STALL_S, disk, at_s=self._clock.now_s())
@@ -121,7 +126,7 @@ class RecordedClients(FollowedGroups, ClientListener):
 
     def sent(self, ticket: int, name: str, payload: bytes, receiver: VmInstance | None, *, is_stale: bool) -> None:
         group = self._by_name.get(name) or self._add_running(receiver)
-        if group is None or group.kind is rec.ClientKind.STATE:
+        if group is None or _takes_no_requests(group.role):
             return
         request = _Request(group.client, "", self._clock.now_s())
         if receiver is not None and not _is_instance_of(receiver, group.role):
@@ -146,7 +151,7 @@ class RecordedClients(FollowedGroups, ClientListener):
 
     def not_sent(self, name: str) -> None:
         group = self._by_name.get(name)
-        if group is not None and group.kind is not rec.ClientKind.STATE:
+        if group is not None and not _takes_no_requests(group.role):
             request = _Request(group.client, "", self._clock.now_s())
             self._record(request, rec.RequestOutcome.FAILED, error="its address is not announced")
 
@@ -184,7 +189,7 @@ class RecordedClients(FollowedGroups, ClientListener):
             return
         self._states_due_s = now_s + STATE_INTERVAL_S
         for group in self.groups.values():
-            if group.kind is rec.ClientKind.STATE:
+            if _takes_no_requests(group.role):
                 error = served.why_unserved(cluster, {}, group.role.name)
                 outcome = rec.RequestOutcome.FAILED if error else rec.RequestOutcome.ACKNOWLEDGED
                 self._history.add(rec.RequestEnded(group.client, now_s, outcome, error=error, at_s=now_s))

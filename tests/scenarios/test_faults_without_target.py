@@ -17,6 +17,7 @@ WITHOUT_TARGET = (
     '{ do = "hang_monitor", target = "HyperV-1" }',
     '{ do = "wipe", target = "HyperV-1" }',
     '{ do = "kill", target = "HyperV-1" }, { do = "break_vm", target = "D1" }',
+    '{ do = "offline", name = "D1", retry = true }, { do = "power_cut", vms = ["D1"] }',
 )
 
 

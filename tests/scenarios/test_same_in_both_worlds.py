@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from model.lab.scenario_file import Scenario, parse
+from runs.verdict.availability import DOWNTIME
 from sim.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
 
@@ -113,6 +114,15 @@ def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
 
 
 FILES = {
+    "offline volume accounts for the whole outage": """
+        lab = { nodes = 3, vms = 1, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
+        step = [
+            { do = "offline_volume", volume = "Volume1", force = true, retry = true },
+            { do = "kill", target = "HyperV-3", wait_s = 250 },
+            { do = "online_volume", volume = "Volume1", retry = true },
+            { do = "online", name = "D1", retry = true, reply = "any" },
+        ]
+    """,
     "stopped guest node is started at the end": """
         lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"] }
         step = [{ do = "offline", name = "G1", retry = true, expect = { within_s = 60, down = "G1" } }]
@@ -137,3 +147,19 @@ def test_file_passes_in_the_simulator(text: str) -> None:
 @pytest.mark.independent
 async def test_file_passes_on_processes(text: str, tmp_path: Path) -> None:
     await assert_passes(parse("test", f'why = "a test"\n{text}'), tmp_path)
+
+
+def test_simulator_applies_the_downtime_limit_to_a_role() -> None:
+    text = """
+        why = "a test"
+        verdict = { max_downtime_s = 2 }
+        lab = { nodes = 3, vms = 1 }
+        step = [
+            { do = "add_group", name = "R", type = "file-server", retry = true, wait_s = 10 },
+            { do = "offline", name = "R", retry = true, wait_s = 60 },
+            { do = "online", name = "R", retry = true },
+        ]
+    """
+    verdict = run(parse("test", text), judged=True).verdict
+    assert verdict is not None
+    assert [(check.name, check.client) for check in verdict.problems] == [(DOWNTIME, "R")]
