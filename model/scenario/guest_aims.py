@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure, find
+from model.status.view import GroupView
 
 ALL: Final = "all"
 LEADER: Final = "leader"
@@ -18,6 +20,13 @@ def default_members(cluster: ClusterDefinition) -> list[str]:
     """Return the VMs that have an image, or all VMs if none has."""
     vms = [group.name for group in cluster.groups if not group.resources]
     return [vm for vm in vms if vm in cluster.real_vms] or vms
+
+
+def running_members(cluster: ClusterDefinition, groups: Iterable[GroupView]) -> list[str]:
+    """Return the `default_members` that are online. If none is, return all, so that an error can name them."""
+    members = default_members(cluster)
+    online = {group.name for group in groups if group.state is GroupState.ONLINE}
+    return [vm for vm in members if vm in online] or members
 
 
 def minority_size(members: int) -> int:

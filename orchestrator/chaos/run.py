@@ -122,7 +122,8 @@ class ChaosRun:
             possible = await all_attacks(clusters, start, run.application)
             options.select(possible, risky=options.risky)
             self.began.set()
-            _schedule_start(start, recorder, schedule)
+            _schedule_groups(start, schedule)
+            _schedule_link_faults(start, recorder, schedule)
             has_recovered = await play(
                 options,
                 possible,
@@ -145,6 +146,7 @@ class ChaosRun:
             raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
         recorder = self._recorder(clusters, options.criteria)
         async with judged_run(recorder, healthy_s, watch_faults=True, variables=options.lab_variables) as run:
+            _schedule_groups(start, run.watcher.schedule)
             self.began.set()
             seconds = options.seconds or USUAL_SECONDS
             until_s = time.monotonic() + seconds
@@ -188,14 +190,18 @@ def _is_settled(snapshot: Snapshot) -> bool:
     return snapshot.has_leader and (not problems or has_faults or is_paused or needs_operator)
 
 
-def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: FaultSchedule) -> None:
-    """Begin the schedule with the state that a lab file cannot hold: link faults, and which groups are online."""
+def _schedule_groups(start: Sequence[Snapshot], schedule: FaultSchedule) -> None:
+    """Begin the schedule with which groups are online, because a lab file cannot hold that."""
     for snapshot in start:
         for group in snapshot.groups:
             if not group.desired_online:
                 schedule.action(Submit(op.Offline(group.name, "group"), retry=True))
             elif group.policy.priority is Priority.NO_AUTO_START:
                 schedule.action(Submit(op.Online(group.name, "group"), retry=True))
+
+
+def _schedule_link_faults(start: Sequence[Snapshot], recorder: RunRecorder, schedule: FaultSchedule) -> None:
+    for snapshot in start:
         for rule in snapshot.link_faults:
             fault = link_fault(snapshot.definition, rule)
             recorder.note(f"the run began with the link fault {fault.text}")

@@ -23,7 +23,7 @@ from runs.recording.conditions import onset_s
 from runs.recording.schedule import FaultSchedule
 from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group, volume_faults
 from runs.verdict import records as rec
-from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE
 from runtime.process.link_store import wall_clock_us
 
 from .cluster_evidence import ClusterEvidence
@@ -176,7 +176,7 @@ class FaultWatcher:
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
                 if group is not None and condition is not None and not condition.wanted:
-                    yield stopped_group(followed, is_paused=group.paused)
+                    yield stopped_group(followed, self._recorder.timeline, is_paused=group.paused)
 
     async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""
@@ -229,7 +229,7 @@ class FaultWatcher:
         )
         self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()
-        is_consequence = fault.kind == BROKEN_VM or (fault.kind == GUEST_NODE and len(self._active) > 1)
+        is_consequence = fault.kind in (BROKEN_VM, LEFT_OFFLINE) or (fault.kind == GUEST_NODE and len(self._active) > 1)
         if fault.step is not None:
             self.schedule.action(fault.step)
         elif not is_consequence:

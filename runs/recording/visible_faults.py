@@ -14,7 +14,7 @@ from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
 from model.scenario.link_changes import fault_of
 from model.status.cluster_view import ClusterView
-from runs.verdict.timeline import BROKEN_VM, GUEST_NODE
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, RunTimeline
 
 from .groups import FollowedGroup
 
@@ -75,8 +75,10 @@ def volume_faults(cluster: ClusterView) -> Iterator[VisibleFault]:
             yield VisibleFault(offline.category, f"{volume.name} is offline", FaultImpact.LASTING, offline)
 
 
-def stopped_group(group: FollowedGroup, *, is_paused: bool) -> VisibleFault:
-    """Return the fault for a group that an operator has taken offline or paused. A renaming keeps its text."""
+def stopped_group(group: FollowedGroup, timeline: RunTimeline, *, is_paused: bool) -> VisibleFault:
+    """Return the fault for a group that is to stay offline or paused. A renaming keeps its text."""
+    if timeline.is_left_offline(group.client):  # no operator has done that
+        return VisibleFault(LEFT_OFFLINE, f"{group.client} stays offline", FaultImpact.LASTING, client=group.client)
     name = group.role.name
     step = PauseGuests((name,)) if is_paused else Submit(op.Offline(name, "group"), retry=True)
     text = f"pause {group.client}" if is_paused else f"take {group.client} offline"

@@ -15,7 +15,7 @@ from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
-from .failovers import FailoverTracker, OwedFailover
+from .failovers import FailoverEnding, FailoverTracker, OwedFailover
 from .gaps import NOTICE_S, ClientStats, Gap
 
 NO_FAULT: Final = "no known fault"
@@ -23,6 +23,8 @@ GUEST_NODE: Final = "guest-node"
 """The kind of fault that a watch records when a node of a guest cluster stops responding."""
 BROKEN_VM: Final = "broken-vm"
 """The kind of fault that is in force while a VM hangs, or has a failed service or a damaged disk."""
+LEFT_OFFLINE: Final = "left-offline"
+"""The kind of fault for a group that has lost its host, and that the cluster may not start by itself."""
 OWN_NETWORK: Final = "own-network"
 """The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
 
@@ -230,6 +232,8 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
 
     def _is_consequence(self, began: rec.FaultBegan) -> bool:
+        if began.kind == LEFT_OFFLINE:
+            return True
         if began.kind == BROKEN_VM:
             return any(other.began.kind.startswith(BreakVm.NAME) for other in self.faults.values())
         return began.kind == GUEST_NODE and any(other.has_caused(began) for other in self.faults.values())
@@ -253,6 +257,13 @@ class RunTimeline:
         """Return True if a failover has taken longer than it may."""
         stats = self.clients[failover.client]
         return failover.down_s(stats) > failover.allowed_s + stats.interval_s
+
+    def is_left_offline(self, client: str) -> bool:
+        """Return True if the cluster has taken a group offline with its host, and the group has not served since."""
+        own = [failover for failover in self.failovers() if failover.client == client]
+        if not own or own[-1].ending is not FailoverEnding.LEFT_OFFLINE:
+            return False
+        return (self.clients[client].last_s or 0.0) <= own[-1].end_s
 
     def has_migrated(self, failover: OwedFailover) -> bool:
         """Return True if the VM reached its new host with its memory, as when the old one is shut down."""
@@ -306,7 +317,8 @@ class RunTimeline:
 
     def faults_during(self, gap: Gap) -> list[FaultPeriod]:
         """Return the faults that were in force during a gap, or from which the lab was still recovering."""
-        return [fault for fault in self.faults.values() if gap.covered_s([fault.period])]
+        faults = (fault for fault in self.faults.values() if gap.covered_s([fault.period]))
+        return sorted(faults, key=lambda fault: fault.began.at_s)
 
     def causes(self, client: str, gap: Gap) -> list[FaultPeriod]:
         """Return the faults to blame for a gap. Those that were repaired before it count only if there is no other."""

@@ -53,7 +53,7 @@ from model.scenario.faults import (
     ThawProcess,
     WipeNode,
 )
-from model.scenario.guest_aims import aimed_vms, default_members
+from model.scenario.guest_aims import aimed_vms, running_members
 from model.scenario.injection import NodeRoles, NoSuchRole, OwedRepairs, readmissions
 from model.scenario.replies import PollReply, RequestReply, unsent_reply
 from model.scenario.scenario import OK
@@ -286,9 +286,9 @@ class FaultInjector:
     def _on_guests(self, fault: GuestFault) -> None:
         action = _POWER_ACTIONS[fault.kind]
         cluster = self._world.definition
-        with _finding_targets():
-            vms = aimed_vms(cluster, fault.vms, default_members(cluster), leader="")
         leader = self.machine(LEADER)
+        with _finding_targets():
+            vms = aimed_vms(cluster, fault.vms, running_members(cluster, leader.view().groups), leader="")
         groups = [group for group in leader.view().groups if group.name in vms]
         down = [group.name for group in groups if group.state is not GroupState.ONLINE]
         if down and not fault.IS_REPAIR:

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess
 from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group, volume_faults
 from runs.verdict.records import HOSTS
+from runs.verdict.timeline import RunTimeline
 from sim.checkers.lab_state import stopped_processes
 
 from .cluster import RecordedWorld
 
 
-def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
+def visible_faults(cluster: RecordedWorld, timeline: RunTimeline) -> Iterator[VisibleFault]:
     """Yield the faults that are in force."""
     world = cluster.world
     definition = world.definition
@@ -30,7 +31,7 @@ def visible_faults(cluster: RecordedWorld) -> Iterator[VisibleFault]:
         condition = cluster.conditions.get(followed.client)
         if condition is not None and not condition.wanted:
             group = cluster.state.cluster.group(followed.role.name)
-            yield stopped_group(followed, is_paused=group is not None and group.paused)
+            yield stopped_group(followed, timeline, is_paused=group is not None and group.paused)
 
 
 def seen_broken(cluster: RecordedWorld) -> Iterator[str]:

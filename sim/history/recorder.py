@@ -131,7 +131,7 @@ class SimulatedRecorder(Recorder):
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}
         for cluster in self.clusters if self._watches_faults else ():
-            found = (*visible_faults(cluster), *self.broken_vms(cluster, seen_broken(cluster)))
+            found = (*visible_faults(cluster, self.timeline), *self.broken_vms(cluster, seen_broken(cluster)))
             visible |= {fault.text: fault for fault in found}
         for text in [text for text in self._in_force if text not in visible]:
             self.end_fault(self._in_force.pop(text))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from model.lab.scenario_file import Scenario, parse
-from runs.verdict.availability import DOWNTIME
+from runs.verdict.availability import DOWNTIME, FAILS_OVER
 from sim.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
 
@@ -72,6 +72,10 @@ STEPS = {
         { do = "repair" },
         { do = "pause", name = "HyperV-2", retry = true },
         { expect = { within_s = 20, hold = true, node = "HyperV-2", state = "PAUSED" } },
+    """,
+    "all means the VMs that run": """
+        { do = "add_vm", name = "Off", start = false, retry = true },
+        { do = "power_cut", vms = ["all"] },
     """,
     "names are in lower case": """
         { remember = true, do = "kill", target = "hyperv-1" },
@@ -163,3 +167,14 @@ def test_simulator_applies_the_downtime_limit_to_a_role() -> None:
     verdict = run(parse("test", text), judged=True).verdict
     assert verdict is not None
     assert [(check.name, check.client) for check in verdict.problems] == [(DOWNTIME, "R")]
+
+
+def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
+    steps = """
+        { do = "set_group", name = "D1", settings = { priority = "no-auto-start" }, retry = true, wait_s = 2 },
+        { do = "kill", target = "HyperV-1", wait_s = 60 },
+    """
+    verdict = run(scenario(steps), judged=True).verdict
+    assert verdict is not None
+    assert [fault.began.kind for fault in verdict.timeline.root_faults()] == ["set-group", "kill"]
+    assert FAILS_OVER in [check.name for check in verdict.problems]

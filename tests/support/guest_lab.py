@@ -17,7 +17,7 @@ from tests.support.timing import REAL_VM_DETECTION_S, WAIT_S
 from tests.support.waiting import until
 
 
-class LocalNestedDriver(Lab):
+class GuestLab(Lab):
     """A lab whose first VM counts its boots."""
 
     detection_s = REAL_VM_DETECTION_S

@@ -14,7 +14,7 @@ from model.errors import Exit
 from model.formats.version import FORMAT, OLDEST_FORMAT
 from orchestrator.driver.state import LabDir, marked
 from tests.boot_image import boot_image
-from tests.support.guest_lab import LocalNestedDriver
+from tests.support.guest_lab import GuestLab
 from tests.support.hvc import Hvc
 
 from .archives import checksums
@@ -31,8 +31,8 @@ vm = [{ name = "Guest", volume = "Volume1", memory = "32 MiB", image = "boot.raw
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[LocalNestedDriver]:
-    lab = LocalNestedDriver(Hvc(tmp_path), "REAL")
+def lab(tmp_path: Path) -> Iterator[GuestLab]:
+    lab = GuestLab(Hvc(tmp_path), "REAL")
     (tmp_path / "boot.raw").write_bytes(boot_image())
     try:
         assert lab.hvc("up", "--trust", str(lab.write_file(LAB))).returncode == Exit.OK
@@ -49,14 +49,14 @@ def without_record(directory: LabDir) -> bytes:
     return record
 
 
-def test_lab_with_an_old_saved_state_is_refused_until_the_vm_was_started(lab: LocalNestedDriver) -> None:
+def test_lab_with_an_old_saved_state_is_refused_until_the_vm_was_started(lab: GuestLab) -> None:
     directory = LabDir(lab.folder)
     lab.ok("power", "Guest", "save")
     lab.ok("down")
     record = without_record(directory)
     before = checksums(directory.path)
     refused = lab.hvc("up", "REAL.toml")
-    assert (refused.returncode, "the saved state of VmCore" in refused.stderr) == (Exit.REFUSED, True)
+    assert (refused.returncode, "the saved state of Guest" in refused.stderr) == (Exit.REFUSED, True)
     assert checksums(directory.path) == before
 
     directory.applied.write_bytes(record)
@@ -69,7 +69,7 @@ def test_lab_with_an_old_saved_state_is_refused_until_the_vm_was_started(lab: Lo
     assert upgraded.returncode == Exit.OK, upgraded.stderr
 
 
-def test_guests_of_another_version_lose_their_power_only_on_request(lab: LocalNestedDriver) -> None:
+def test_guests_of_another_version_lose_their_power_only_on_request(lab: GuestLab) -> None:
     LabDir(lab.folder).format.write_text(str(FORMAT - 1))
     refused = lab.run("down")
     assert (refused.returncode, "--turn-off" in refused.stderr) == (Exit.REFUSED, True)

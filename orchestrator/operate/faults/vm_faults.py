@@ -11,7 +11,7 @@ from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.scenario.faults import CutGuestPower, GuestFault, KillApplications, PauseGuests, ResumeGuests, SplitGuests
-from model.scenario.guest_aims import aimed_vms, default_members
+from model.scenario.guest_aims import aimed_vms, default_members, running_members
 from model.status.view import GroupView
 from model.values import replace
 from orchestrator.driver import chaos
@@ -36,8 +36,11 @@ async def floating_holder(observer: Observer) -> str:
 
 async def with_vm_names(observer: Observer, fault: GuestFault) -> GuestFault:
     """Return a fault with the names of its VMs in place of words such as "all". Raises Failure."""
-    cluster = (await observer.poll()).definition
-    return replace(fault, vms=aimed_vms(cluster, fault.vms, default_members(cluster), await floating_holder(observer)))
+    snapshot = await observer.poll()
+    cluster = snapshot.definition
+    # A split lasts, so it also applies to a guest that starts later.
+    members = default_members(cluster) if isinstance(fault, SplitGuests) else running_members(cluster, snapshot.groups)
+    return replace(fault, vms=aimed_vms(cluster, fault.vms, members, await floating_holder(observer)))
 
 
 async def inject(observer: Observer, fault: GuestFault) -> OperationResult:

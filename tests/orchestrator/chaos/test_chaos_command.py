@@ -153,6 +153,13 @@ def test_replay_of_a_watch_without_a_workload_names_what_no_watch_records(lab: L
     assert any("wipe" in omitted for omitted in criteria.omits)
 
 
+def test_replay_of_a_watch_starts_a_vm_without_auto_start_and_does_not_stop_it(lab: Lab) -> None:
+    lab.ok("set", "group", "D1", "priority=no-auto-start")
+    lab.run("chaos", "--watch", f'--workload="{PROGRAM}" kill HyperV-1; sleep 5')
+    steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
+    assert [step.action.kind.NAME for step in steps if step.action] == ["online", "kill"]
+
+
 def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab) -> None:
     script = f"""set -e
         hvc() {{ "{PROGRAM}" "$@"; }}
@@ -260,4 +267,4 @@ def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(t
     assert any("Guest" in note and "--verify" in note for note in result["notes"])
     replay = json.loads(lab.hvc("run", "--trust", "--json", "chaos-2.toml").stdout)
     assert (replay["outcome"], "Orders" in replay["checks"][0]["text"]) == ("passed", True), replay
-    assert "the image of VmCore" in replay["checks"][-1]["text"]
+    assert "the image of Guest" in replay["checks"][-1]["text"]

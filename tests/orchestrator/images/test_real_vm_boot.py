@@ -16,7 +16,7 @@ from tests.boot_image import boot_image
 from tests.orchestrator.images.disk_files import qemu_img
 from tests.orchestrator.images.root_trees import write_root
 from tests.programs import IMAGE_BUILDER
-from tests.support.guest_lab import LocalNestedDriver, expect
+from tests.support.guest_lab import GuestLab, expect
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 from tests.uefi_image import GIVE_UP, counting_loader, master_boot_record, write_gpt_disk, write_iso
@@ -48,26 +48,26 @@ FIND_DEVICES = bytes.fromhex(
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[LocalNestedDriver]:
-    lab = LocalNestedDriver(Hvc(tmp_path), "BOOT")
+def lab(tmp_path: Path) -> Iterator[GuestLab]:
+    lab = GuestLab(Hvc(tmp_path), "BOOT")
     yield lab
     lab.run("down", "--purge")
 
 
-def start(lab: LocalNestedDriver, *keys: str) -> None:
+def start(lab: GuestLab, *keys: str) -> None:
     lab.write_file(LAB + "\n".join(keys))
     done = lab.hvc("up", "--trust", "BOOT.toml")
     assert done.returncode == Exit.OK, done.stderr
 
 
-def expect_counts(lab: LocalNestedDriver, counts: str) -> None:
+def expect_counts(lab: GuestLab, counts: str) -> None:
     """Wait until the UEFI guest has printed as many numbers as `counts` has, and compare them."""
     until(lambda: len(re.findall(r"@\d", lab.console())) >= len(counts))
     assert "".join(re.findall(r"@(\d)", lab.console())) == counts
 
 
 @pytest.mark.needs("ovmf", "mdir")
-def test_generation_2_disk_boots_and_its_variables_follow_the_vm(lab: LocalNestedDriver, tmp_path: Path) -> None:
+def test_generation_2_disk_boots_and_its_variables_follow_the_vm(lab: GuestLab, tmp_path: Path) -> None:
     raw = write_gpt_disk(tmp_path / "disk.raw", {"EFI/BOOT/BOOTX64.EFI": counting_loader()})
     qemu_img("convert", "-f", "raw", "-O", "vhdx", str(raw), str(tmp_path / "disk.vhdx"))
     start(lab, 'image = "disk.vhdx"')
@@ -87,7 +87,7 @@ def test_generation_2_disk_boots_and_its_variables_follow_the_vm(lab: LocalNeste
 
 
 @pytest.mark.needs("ovmf", "mdir")
-def test_loader_of_a_distribution_boots_from_sata_also_after_a_restart(lab: LocalNestedDriver, tmp_path: Path) -> None:
+def test_loader_of_a_distribution_boots_from_sata_also_after_a_restart(lab: GuestLab, tmp_path: Path) -> None:
     write_gpt_disk(tmp_path / "disk.raw", {"EFI/debian/grubx64.efi": counting_loader()})
     write_iso(tmp_path / "tools.iso", bootable=False)
     keys = ('image = "disk.raw"', 'disk_bus = "sata"', 'iso_image = "tools.iso"', 'disk = [{ volume = "Volume2" }]')
@@ -103,7 +103,7 @@ def test_loader_of_a_distribution_boots_from_sata_also_after_a_restart(lab: Loca
 
 
 @pytest.mark.needs("ovmf", "mdir")
-def test_firmware_that_finds_nothing_to_boot_makes_the_lab_unhealthy(lab: LocalNestedDriver, tmp_path: Path) -> None:
+def test_firmware_that_finds_nothing_to_boot_makes_the_lab_unhealthy(lab: GuestLab, tmp_path: Path) -> None:
     (tmp_path / "good.raw").write_bytes(boot_image())
     (tmp_path / "bios.raw").write_bytes(master_boot_record(GIVE_UP).ljust(MIB, b"\0"))
     write_gpt_disk(tmp_path / "uefi.raw", {"EFI/BOOT/BOOTX64.EFI": b"damaged"})
@@ -117,7 +117,7 @@ def test_firmware_that_finds_nothing_to_boot_makes_the_lab_unhealthy(lab: LocalN
     until(lambda: "BIOS found no bootable device" in lab.run("status").stdout)
 
 
-def test_guest_has_its_dvd_boot_order_sata_and_e1000(lab: LocalNestedDriver, tmp_path: Path) -> None:
+def test_guest_has_its_dvd_boot_order_sata_and_e1000(lab: GuestLab, tmp_path: Path) -> None:
     (tmp_path / "disk.raw").write_bytes(master_boot_record(FIND_DEVICES).ljust(MIB, b"\0"))
     write_iso(tmp_path / "setup.iso")
     start(lab, 'image = "disk.raw"', 'disk_bus = "sata"', 'adapter_model = "e1000"', 'iso_image = "setup.iso"')
@@ -136,9 +136,7 @@ def test_guest_has_its_dvd_boot_order_sata_and_e1000(lab: LocalNestedDriver, tmp
 
 
 @pytest.mark.needs(*IMAGE_BUILDER)
-def test_guest_reads_its_environment_and_user_data_after_a_live_migration(
-    lab: LocalNestedDriver, tmp_path: Path
-) -> None:
+def test_guest_reads_its_environment_and_user_data_after_a_live_migration(lab: GuestLab, tmp_path: Path) -> None:
     script = b"""
         echo "label: $(dd if=/dev/sr0 bs=1 skip=32808 count=6 status=none), name: $(cat /etc/hostname)"
         modprobe isofs
@@ -162,7 +160,7 @@ def test_guest_reads_its_environment_and_user_data_after_a_live_migration(
     assert '"local-hostname": "guest"}#cloud-config' in lab.console()
 
 
-def next_round_trips_ms(lab: LocalNestedDriver) -> list[int]:
+def next_round_trips_ms(lab: GuestLab) -> list[int]:
     """Return the times of three or more pings that the guest sends from now on."""
     pattern = re.compile(r"time=(\d+)\.")
     earlier = len(pattern.findall(lab.console())) + 2  # one may be on the network, and one on its way to the console
@@ -172,7 +170,7 @@ def next_round_trips_ms(lab: LocalNestedDriver) -> list[int]:
 
 @pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.nightly
-def test_guest_feels_the_delay_between_its_host_and_that_of_its_peer(lab: LocalNestedDriver, tmp_path: Path) -> None:
+def test_guest_feels_the_delay_between_its_host_and_that_of_its_peer(lab: GuestLab, tmp_path: Path) -> None:
     write_root(tmp_path / "root.tar", b"\nwhile :; do ping -c 1 10.0.2.16; usleep 500000; done")
     build(str(tmp_path / "root.tar"), tmp_path / "os.raw", Application(("sleep",)), 64 * MIB, print)
     peer = ("[[vm]]", 'name = "Peer"', 'volume = "Volume1"', 'owner = "HV-2"', 'memory = "128 MiB"')

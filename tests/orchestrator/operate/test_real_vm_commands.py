@@ -147,7 +147,7 @@ def test_killed_application_starts_again_and_only_a_power_cut_loses_the_page_cac
     assert shell(hvc, "one", "cat file") == "kept\ncached"
     ok(hvc, "guests", "power-cut", "one")
     ok(hvc, "wait", "one")
-    assert shell(hvc, "one", "cat file") == "kept"
+    assert shell(hvc, "one", "cat file").rstrip("\n\0") == "kept"  # the file's new size may have reached the disk
 
 
 def test_examples_of_the_python_client(hvc: Hvc, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ import pytest
 from model.errors import Exit
 from model.history.fact_codes import FactCode
 from tests.boot_image import RESTART_KEY, SHUT_DOWN_KEY, boot_image
-from tests.support.guest_lab import LocalNestedDriver, expect
+from tests.support.guest_lab import GuestLab, expect
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
@@ -34,8 +34,8 @@ vm = [{ name = "Guest", volume = "Volume1", image = "disk.vhdx", memory = "32 Mi
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[LocalNestedDriver]:
-    made = LocalNestedDriver(Hvc(tmp_path), "GUEST", LAB)
+def lab(tmp_path: Path) -> Iterator[GuestLab]:
+    made = GuestLab(Hvc(tmp_path), "GUEST", LAB)
     folder = made.hvc.folder
     (folder / "disk.raw").write_bytes(boot_image())
     convert = ["qemu-img", "convert", "-f", "raw", "-O", "vhdx", "-o", "block_size=1M", "disk.raw", "disk.vhdx"]
@@ -49,12 +49,12 @@ def lab(tmp_path: Path) -> Iterator[LocalNestedDriver]:
         made.run("down", "--purge", "--turn-off")
 
 
-def test_vhdx_image_boots_and_status_shows_no_journal_address(lab: LocalNestedDriver) -> None:
+def test_vhdx_image_boots_and_status_shows_no_journal_address(lab: GuestLab) -> None:
     assert lab.console().startswith("boot 1\n")
     assert lab.healthy()["address"] is None
 
 
-def test_live_move_keeps_the_guest_and_the_attached_console(lab: LocalNestedDriver) -> None:
+def test_live_move_keeps_the_guest_and_the_attached_console(lab: GuestLab) -> None:
     boots, target = lab.boots(), lab.other_node()
     with lab.attached() as keyboard:
         os.write(keyboard, b"one\x03")
@@ -65,7 +65,7 @@ def test_live_move_keeps_the_guest_and_the_attached_console(lab: LocalNestedDriv
     assert (lab.healthy()["owner"], lab.boots()) == (target, boots)
 
 
-def test_restart_or_shutdown_from_inside_is_not_a_failure(lab: LocalNestedDriver) -> None:
+def test_restart_or_shutdown_from_inside_is_not_a_failure(lab: GuestLab) -> None:
     boots, before = lab.boots(), lab.healthy()
     with lab.attached() as keyboard:
         for restarts in (1, 2):
@@ -79,13 +79,13 @@ def test_restart_or_shutdown_from_inside_is_not_a_failure(lab: LocalNestedDriver
     until(lambda: lab.boots() == boots + 3)
 
 
-def test_monitoring_a_service_is_refused_with_the_reason(lab: LocalNestedDriver) -> None:
+def test_monitoring_a_service_is_refused_with_the_reason(lab: GuestLab) -> None:
     done = lab.run("set", "group", "Guest", "monitored_services=spooler")
     assert done.returncode == Exit.REFUSED, done.stderr
     assert "real operating system" in done.stderr
 
 
-def test_drain_by_quick_migration_keeps_the_guest(lab: LocalNestedDriver) -> None:
+def test_drain_by_quick_migration_keeps_the_guest(lab: GuestLab) -> None:
     boots = lab.boots()
     source = str(lab.healthy()["owner"])
     lab.ok("set", "cluster", "move_type_threshold=3001")
@@ -98,7 +98,7 @@ def test_drain_by_quick_migration_keeps_the_guest(lab: LocalNestedDriver) -> Non
     assert f"code={FactCode.RESTORED}" in lab.ok("get", "log")
 
 
-def test_second_disk_is_in_the_guest(lab: LocalNestedDriver) -> None:
+def test_second_disk_is_in_the_guest(lab: GuestLab) -> None:
     code = bytes.fromhex("31C0 8ED8 BAF803 B040 EE A07504 0430 EE F4 EBFD")  # print @ and the BIOS's number of disks
     (lab.hvc.folder / "disks.raw").write_bytes((code.ljust(510, b"\0") + b"\x55\xaa").ljust(4 << 20, b"\0"))
     path = "C:/ClusterStorage/Volume1/data.vhdx"
@@ -113,7 +113,7 @@ def test_second_disk_is_in_the_guest(lab: LocalNestedDriver) -> None:
     lab.ok("remove", "vm", "Two")
 
 
-def test_guest_is_paused_while_the_array_is_down_and_then_continues(lab: LocalNestedDriver) -> None:
+def test_guest_is_paused_while_the_array_is_down_and_then_continues(lab: GuestLab) -> None:
     def is_paused() -> bool:
         return bool(json.loads(lab.ok("get", "vm", "Writer", "--json"))[0]["vm_state"] == "PAUSED_CRITICAL")
 

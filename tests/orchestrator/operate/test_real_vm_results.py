@@ -12,7 +12,7 @@ import hvcluster_client
 from model.errors import Exit
 from tests.boot_image import boot_image
 from tests.echo_guest import ECHO_IMAGE
-from tests.support.guest_lab import LocalNestedDriver
+from tests.support.guest_lab import GuestLab
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
@@ -40,33 +40,33 @@ NOT_VERIFIED = "Guest: running, not verified"
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[LocalNestedDriver]:
-    lab = LocalNestedDriver(Hvc(tmp_path), "RESULTS")
+def lab(tmp_path: Path) -> Iterator[GuestLab]:
+    lab = GuestLab(Hvc(tmp_path), "RESULTS")
     (lab.hvc.folder / "boot.raw").write_bytes(boot_image())
     (lab.hvc.folder / "echo.raw").write_bytes(ECHO_IMAGE)
     yield lab
     lab.run("down", "--purge")
 
 
-def write(lab: LocalNestedDriver, keys: str) -> str:
+def write(lab: GuestLab, keys: str) -> str:
     file = lab.write_file(LAB + keys)
     return str(file)
 
 
-def up(lab: LocalNestedDriver, keys: str) -> str:
+def up(lab: GuestLab, keys: str) -> str:
     done = lab.hvc("up", "--trust", write(lab, keys))
     assert done.returncode == Exit.OK, done.stderr
     return done.stdout
 
 
-def test_down_shuts_the_guest_down_and_up_boots_it_unverified(lab: LocalNestedDriver) -> None:
+def test_down_shuts_the_guest_down_and_up_boots_it_unverified(lab: GuestLab) -> None:
     assert NOT_VERIFIED in up(lab, OBEDIENT)
     for command in (("wait",), ("wait", "Guest"), ("status",), ("status", "--check")):
         assert NOT_VERIFIED in lab.ok(*command)
     assert json.loads(lab.ok("status", "--json"))["groups"][0]["readiness"] == "running, not verified"
     until(lab.boots)
     progress = lab.run("down").stderr
-    assert "shutting down VmCore" in progress
+    assert "shutting down Guest" in progress
     assert "Warning" not in progress
     up(lab, OBEDIENT)
     until(lambda: lab.boots() == 2)
@@ -74,7 +74,7 @@ def test_down_shuts_the_guest_down_and_up_boots_it_unverified(lab: LocalNestedDr
     assert CUT in lab.run("down", "--turn-off").stderr
 
 
-def test_commands_warn_only_if_the_guest_lost_its_power(lab: LocalNestedDriver) -> None:
+def test_commands_warn_only_if_the_guest_lost_its_power(lab: GuestLab) -> None:
     up(lab, OBEDIENT)
     assert "Warning" not in lab.ok("move", "Guest", "--type", "live")
     assert "Warning" not in lab.ok("offline", "Guest")
@@ -86,7 +86,7 @@ def test_commands_warn_only_if_the_guest_lost_its_power(lab: LocalNestedDriver) 
     assert CUT in lab.run("down").stderr
 
 
-def test_stop_cluster_shuts_the_guest_down_and_start_cluster_boots_it(lab: LocalNestedDriver) -> None:
+def test_stop_cluster_shuts_the_guest_down_and_start_cluster_boots_it(lab: GuestLab) -> None:
     with hvcluster_client.Lab.up(write(lab, OBEDIENT), trust=True) as cluster:
         assert cluster.stop_cluster().warning == ""
         cluster.start_cluster()
@@ -94,13 +94,13 @@ def test_stop_cluster_shuts_the_guest_down_and_start_cluster_boots_it(lab: Local
         assert "turned off" in cluster.power_vm("Guest", action="turn-off").warning
 
 
-def test_ready_guest_that_ignores_the_power_button_is_reported_as_turned_off(lab: LocalNestedDriver) -> None:
+def test_ready_guest_that_ignores_the_power_button_is_reported_as_turned_off(lab: GuestLab) -> None:
     assert "not verified" not in up(lab, ECHO + PROBE)
     assert json.loads(lab.ok("status", "--json"))["groups"][0]["readiness"] == "ready"
     assert CUT in lab.ok("offline", "Guest")
 
 
-def test_probe_added_to_a_silent_guest_fails_every_wait_with_the_console(lab: LocalNestedDriver) -> None:
+def test_probe_added_to_a_silent_guest_fails_every_wait_with_the_console(lab: GuestLab) -> None:
     up(lab, OBEDIENT)
     until(lab.boots)
     lab.ok("down")
@@ -115,7 +115,7 @@ def test_probe_added_to_a_silent_guest_fails_every_wait_with_the_console(lab: Lo
         assert "Warning: Guest does not serve clients: the readiness probe" in lab.ok(*command)
 
 
-def test_run_and_sim_run_name_the_guest_that_they_did_not_verify(lab: LocalNestedDriver) -> None:
+def test_run_and_sim_run_name_the_guest_that_they_did_not_verify(lab: GuestLab) -> None:
     file = write(lab, OBEDIENT)
     done = lab.hvc("run", "--trust", file)
     output = done.stdout
@@ -124,13 +124,13 @@ def test_run_and_sim_run_name_the_guest_that_they_did_not_verify(lab: LocalNeste
     assert "does not run the guest" in lab.hvc("sim", "run", file).stdout
 
 
-def test_command_that_does_not_wait_warns_that_the_guest_may_lose_its_power(lab: LocalNestedDriver) -> None:
+def test_command_that_does_not_wait_warns_that_the_guest_may_lose_its_power(lab: GuestLab) -> None:
     up(lab, ECHO + PROBE)
     assert "Warning" not in lab.ok("online", "Guest")
     assert "Warning: Guest is still stopping" in lab.ok("offline", "Guest", "--wait", "0")
 
 
-def test_timeout_of_the_client_shows_the_console(lab: LocalNestedDriver) -> None:
+def test_timeout_of_the_client_shows_the_console(lab: GuestLab) -> None:
     ready = lab.hvc.folder / "ready"
     ready.touch()
     file = write(lab, OBEDIENT + 'readiness = { command = ["test", "-e", "ready"] }\n')
