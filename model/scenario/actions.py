@@ -127,6 +127,9 @@ def describe_action(action: Action) -> str:
         arguments = ("do", "target")
     words = []
     for key, value in keys.items():
+        if isinstance(value, Mapping):
+            words += [f"{name}={setting}" for name, setting in value.items()]
+            continue
         items = value if isinstance(value, tuple) else (f"{value:g}" if isinstance(value, float) else str(value),)
         words.append(" ".join(items) if key in arguments else f"{key}={','.join(items)}")
     return " ".join(words)

@@ -54,7 +54,8 @@ class NodeRoles:
         follower = next((name for name in self.running if name != self.leader), "")
         found = {LEADER: self.leader, A_FOLLOWER: follower, HOLDER: self.witness_holder}.get(target, target)
         if target.startswith(OWNER_OF):
-            found = self.owners.get(target.removeprefix(OWNER_OF), "")
+            owners = {group.lower(): owner for group, owner in self.owners.items()}
+            found = owners.get(target.removeprefix(OWNER_OF).lower(), "")
         if found in taken:
             found = next((name for name in (*self.running, *self.nodes) if name not in taken), "")
         if not found:
@@ -136,6 +137,8 @@ def stop_in(action: Action) -> GroupStop | None:
         case Submit(op.RemoveVm(name) | op.RemoveGroup(name)):
             return GroupStop(name, removes=True)
         case Submit(op.Offline(name) | op.PowerVm(name, "shut-down" | "turn-off" | "save" | "pause")):
+            return GroupStop(name)
+        case Submit(op.RestoreCheckpoint(name, start=False)):
             return GroupStop(name)
         case _:
             return None

@@ -226,7 +226,7 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     vm = result.vm
     stats = timeline.clients[vm]
     if vm in timeline.removed:
-        text = f"{vm} has left the cluster with its writes, through a removal or a forced quorum"
+        text = f"{vm} or the disk with its writes has left the cluster, through a removal or a forced quorum"
         return CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it after the run, or see `hvc status`")
     if result.error:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")

@@ -367,8 +367,7 @@ class Target:
                 self._media.write(effect.lun, effect.lba, effect.data, effect.durable)
             case ReadBlocks():
                 data = self._media.read(effect.lun, effect.lba, effect.blocks)
-                for following in self._core.handle(now, BlocksRead(effect.token, data)):
-                    self._perform(now, following)
+                self._finish_read(now, tuple(self._core.handle(now, BlocksRead(effect.token, data))))
             case FillBlocks():
                 self._media.fill(effect.lun, effect.lba, effect.blocks, effect.block)
             case MapBlocks():
@@ -389,6 +388,20 @@ class Target:
                 self._reinstated(effect.session)
             case AdminReply():
                 self._after_commit.append(lambda: self._complete_request(effect))
+
+    def _finish_read(self, now: Instant, effects: tuple[Effect, ...]) -> None:
+        """Perform what follows a read. COMPARE AND WRITE and ORWRITE are put in the journal before they write.
+
+        A node does not repeat a claim that it finds on the disk, so a kill must not leave one without its row.
+        """
+        if any(isinstance(effect, WriteBlocks) for effect in effects):
+            for effect in effects:
+                if isinstance(effect, JournalEntry):
+                    self._perform(now, effect)
+            self._journal.flush()
+            effects = tuple(effect for effect in effects if not isinstance(effect, JournalEntry))
+        for effect in effects:
+            self._perform(now, effect)
 
     def _reinstated(self, number: int) -> None:
         reason = "replaced by a newer login of the same nexus, or reset through another path"

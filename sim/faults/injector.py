@@ -207,6 +207,8 @@ class FaultInjector:
                 self._change_links(fault)
             case TargetedFault() if fault.nodes():
                 self._on_machine(self.machine(fault.target), fault)
+            case ProcessFault() if not fault.target:  # the repair of a campaign's request that named no node
+                raise NoSuchTarget("no process was named")
             case ProcessFault():
                 self._on_service(fault)
             case BreakVm():

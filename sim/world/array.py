@@ -6,7 +6,7 @@ same nexus makes the array drop commands still in flight on the old session.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, ClassVar
 
 from model.cluster.definition import initiator_name
@@ -146,7 +146,8 @@ class SimArray:
             self._sender = None
 
     def feed(self, event: array_io.Event) -> None:
-        for effect in self.core.handle(self._world.now, event):
+        effects = self.core.handle(self._world.now, event)
+        for effect in effects:
             if not self.alive:
                 return
             if self.crash_in is not None:
@@ -154,11 +155,19 @@ class SimArray:
                 if self.crash_in <= 0:
                     if isinstance(effect, array_io.WriteBlocks):
                         self._tear(effect)
+                    if isinstance(event, array_io.BlocksRead) and not isinstance(effect, array_io.Respond):
+                        self._journal_ahead(effects)
                     self.kill()
                     return
             perform = self._performs.get(type(effect))
             if perform is not None:  # the other effects are replies to management requests, which are not simulated
                 perform(effect)
+
+    def _journal_ahead(self, effects: Iterable[array_io.Effect]) -> None:
+        """Give the history the row of a claim that a crash interrupts. The real array writes that row first."""
+        for effect in effects:
+            if isinstance(effect, array_io.JournalEntry):
+                self._world.listener.journal(effect)
 
     def _journal(self, entry: array_io.JournalEntry) -> None:
         self._world.listener.journal(entry)

@@ -77,6 +77,10 @@ STEPS = {
         { do = "add_vm", name = "Off", start = false, retry = true },
         { do = "power_cut", vms = ["all"] },
     """,
+    "restore leaves the VM off": """
+        { do = "take_checkpoint", vm = "D1", name = "good", retry = true, wait_s = 5 },
+        { do = "restore_checkpoint", vm = "D1", name = "good", start = false, retry = true },
+    """,
     "names are in lower case": """
         { remember = true, do = "kill", target = "hyperv-1" },
         { expect = { within_s = 90, moved = "d1", node = "hyperv-1", state = "DOWN" } },

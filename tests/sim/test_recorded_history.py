@@ -152,3 +152,21 @@ def test_recorder_changes_no_fact_of_a_nested_seed_and_the_verdict_agrees(seed: 
     verdict = run_nested(plan, seed, judged=True).verdict
     assert verdict.broken == ""
     assert verdict.facts == run_nested(plan, seed).verdict.facts
+
+
+@pytest.mark.search
+def test_claim_that_a_crash_of_the_array_interrupts_is_in_the_history() -> None:
+    """The new owner finds its claim on the disk, and does not repeat it. One of these crashes comes at that claim."""
+    plan = Plan(nodes=3, vms=1, volumes=1, on_volumes=1, minutes=1.5, requests_every_s=5, profile="ws2012r2")
+    for at_effect in range(1, 40):
+        actions: dict[int, Action] = {
+            20: KillProcess("HyperV-1"),
+            29: KillProcess("san", at_effect=at_effect),
+            45: StartProcess("san"),
+        }
+        assert run_history(plan, 1, schedule(actions), judged=True).broken == ""
+
+
+def test_repair_of_a_request_that_names_no_node_does_nothing() -> None:
+    stop = ScheduledAction(20 * US_PER_S, Submit(op.Stop("")), repair_after_us=US_PER_S)
+    assert run_history(Plan(nodes=3, vms=1, minutes=0.5), 1, [stop]).broken == ""
