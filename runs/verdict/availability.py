@@ -9,6 +9,7 @@ from typing import Final
 
 from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
+from model.operations import FillVolume
 from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
 from model.status.health import summarize
@@ -123,15 +124,24 @@ def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckRes
         return replace(problem, text=f"{failover.client} cannot {what} while {failover.loss}: {reason}")
     if not timeline.is_overdue(failover):
         return None
+    has_moved_in_time = failover.moved_s - failover.begin_s <= failover.allowed_s
+    if has_moved_in_time and _has_full_volume(timeline, failover.moved_s):
+        return None
     text = f"{failover.client} did not fail over within {failover.allowed_s:.0f} s ({failover.loss})"
-    if failover.obstacle:
-        text += f": {failover.obstacle}"
+    if failover.last_obstacle and not has_moved_in_time:
+        text += f": {failover.last_obstacle}"
     elif failover.new_host:
         text += f": it moved to {failover.new_host}, but did not serve its client in time"
     problem = replace(problem, text=text)
     if down_s - period.covered_s(timeline.stalls) <= failover.allowed_s:
         return _too_busy(problem)
     return problem
+
+
+def _has_full_volume(timeline: RunTimeline, at_s: float) -> bool:
+    """Return True if an operator kept a volume full at this time. Its VMs then serve on no host."""
+    fills = (fault for fault in timeline.faults.values() if fault.began.kind == FillVolume.NAME)
+    return any(fault.began.at_s <= at_s < fault.repaired_s for fault in fills)
 
 
 def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:

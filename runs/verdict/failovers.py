@@ -40,7 +40,9 @@ class OwedFailover:
     end_s: float = math.inf
     ending: FailoverEnding | None = None
     new_host: str = ""
+    moved_s: float = math.inf
     obstacle: str = ""
+    last_obstacle: str = ""
     obstacle_since_s: float = math.inf
 
     @property
@@ -158,6 +160,8 @@ class FailoverTracker:
         failover.obstacle_since_s = min(failover.obstacle_since_s, seen.at_s) if condition.obstacle else math.inf
         has_moved = condition.host != failover.host and not failover.obstacle
         failover.new_host = condition.host if has_moved else ""
+        failover.moved_s = min(failover.moved_s, seen.at_s) if has_moved else math.inf
+        failover.last_obstacle = failover.obstacle or failover.last_obstacle
 
     def _end(self, client: str, at_s: float, ending: FailoverEnding) -> None:
         if (failover := self.pending.pop(client, None)) is not None:

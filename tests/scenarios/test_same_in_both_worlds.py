@@ -80,6 +80,7 @@ STEPS = {
     "restore leaves the VM off": """
         { do = "take_checkpoint", vm = "D1", name = "good", retry = true, wait_s = 5 },
         { do = "restore_checkpoint", vm = "D1", name = "good", start = false, retry = true },
+        { expect = { within_s = 60, down = "D1" } },
     """,
     "names are in lower case": """
         { remember = true, do = "kill", target = "hyperv-1" },
@@ -122,6 +123,13 @@ def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
 
 
 FILES = {
+    "full volume is no slow failover": """
+        lab = { nodes = 3, vms = 1, owners = [1], volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
+        step = [
+            { do = "fill_volume", volume = "Volume1", retry = true, wait_s = 5 },
+            { do = "kill", target = "HyperV-1", wait_s = 200 },
+        ]
+    """,
     "offline volume accounts for the whole outage": """
         lab = { nodes = 3, vms = 1, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
         step = [
