@@ -31,6 +31,7 @@ from runs.verdict.timeline import RunTimeline
 from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
+from .limits import REQUEST_S
 from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
@@ -287,7 +288,7 @@ class Recorder(ABC):
             while unserved := self._unserved_since(began_s):
                 errors = [f"{name}: {self.timeline.clients[name].error or 'no reply'}" for name in unserved]
                 wait.reason = summarize(errors, limit=3)
-                overdue = {owed.client for owed in self.pending_failovers() if self.timeline.is_overdue(owed)}
+                overdue = {owed.client for owed in self.pending_failovers() if self._is_hopeless(owed)}
                 interval_s = max(self.timeline.clients[name].interval_s for name in unserved)
                 if overdue.issuperset(unserved) or self.clock.now_s() - began_s >= limit_s + interval_s:
                     return unserved
@@ -299,6 +300,11 @@ class Recorder(ABC):
             while any(owed.new_host for owed in self.pending_failovers()) and self.clock.now_s() < give_up_s:
                 await self.clock.sleep(TICK_S)
         return []
+
+    def _is_hopeless(self, failover: OwedFailover) -> bool:
+        """Return True if a failover is overdue. A group that has moved late still gets time to serve."""
+        has_just_moved = bool(failover.new_host) and self.clock.now_s() - failover.moved_s < REQUEST_S
+        return self.timeline.is_overdue(failover) and not has_just_moved
 
     def _unserved_since(self, since_s: float) -> list[str]:
         unserved = self.timeline.unserved_since(since_s)

@@ -123,6 +123,14 @@ def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
 
 
 FILES = {
+    "VM moves only after the last repair": """
+        lab = { nodes = 3, vms = 2, volumes = 1 }
+        step = [
+            { do = "pause", name = "HyperV-2", retry = true, wait_s = 10 },
+            { do = "pause", name = "HyperV-3", retry = true, wait_s = 10 },
+            { do = "kill", target = "HyperV-1", wait_s = 200, expect = { within_s = 60, unserved = "D1" } },
+        ]
+    """,
     "full volume is no slow failover": """
         lab = { nodes = 3, vms = 1, owners = [1], volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
         step = [
