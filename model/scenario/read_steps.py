@@ -42,7 +42,7 @@ _FAULT_KEYS: Final = ("target", "direction", "side", "link")
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
 _CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered", "logged")
-_NAMING_KEYS: Final = frozenset({"target", "side", "vm", "vms", "via", "expect", "node", *_VM_LISTS, *_NODE_LISTS})
+_NAMING_KEYS: Final = frozenset({"target", "side", "vms", "via", "expect", "node", *_VM_LISTS, *_NODE_LISTS})
 _EVENT_IDS: Final = frozenset(kind.event_id for kind in FactKind if kind.event_id)
 _OF_ONLINE: Final = ("lun", "migration", "storage_migration")
 """Conditions on the VMs in `online`."""
@@ -226,17 +226,13 @@ def _in_lab_spelling(step: Table, hosts: LabNames, nested: LabNames | None) -> T
             return spellings.get(value.lower(), value)
         return value
 
-    values = spelled(dict(step.values))
-    if "name" in values and _names_node_or_group(step):
-        values["name"] = spelled(values["name"])
+    values = dict(step.values)
+    kind = _KINDS.get(str(values.get("do")))
+    if kind is not None and not issubclass(kind, Fault):  # the leader looks up the names in an operation
+        values |= spelled({key: values[key] for key in ("via", "expect") if key in values})
+    else:
+        values = spelled(values)
     return Table(step.report, step.path, values, step.keys)
-
-
-def _names_node_or_group(step: Table) -> bool:
-    """Return True if the key `name` of a step refers to an existing node or group."""
-    kind = _KINDS.get(str(step.values.get("do")))
-    existing = (op.Ref.NODE, op.Ref.VM, op.Ref.GROUP, op.Ref.ANY_GROUP, op.Ref.GROUP_OR_RESOURCE)
-    return kind is not None and any(field.name == "name" and field.ref in existing for field in kind.fields())
 
 
 def _do_of(step: Table) -> str:

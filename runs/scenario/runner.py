@@ -108,8 +108,8 @@ class ScenarioRunner:
         guest_nodes = [] if nested is None else [node.name for node in nested.nodes]
         if isinstance(action, BreakVm) and action.damages_disk and action.target in guest_nodes:
             self._damaged_nodes.add(action.target)
-        if (stop := stop_in(action)) is not None and stop.group in guest_nodes:
-            self._stopped_nodes.add(stop.group)
+        if (stop := stop_in(action)) is not None:
+            self._stopped_nodes.update(name for name in guest_nodes if name.lower() == stop.group.lower())
 
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
         """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
