@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from model.cluster.definition import EXTENT_BLOCKS, MAX_VMS
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_NODES
+from model.formats.sizes import parse_size
 from model.formats.toml_lines import KeyPath
 from model.formats.toml_reader import Key, Schema, Table
 
@@ -162,9 +163,10 @@ def _add_disks(short: Table, lab: Document, names: Sequence[str], lun_bytes: int
     ]
     vms += [{"name": names[at], "lun": _add_lun(lab, first + at, lun_bytes)} for at in range(shared, len(names))]
     lab["volume"] = []
+    volume_bytes = parse_size(short.get("volume_size", default="")) or 0  # the volume's reader reports a bad size
     for at, volume in enumerate(volumes):
         used = (1 + len(range(at, shared, len(volumes))) * EXTENT_BLOCKS) * BLOCK_BYTES
-        lun = _add_lun(lab, first + len(names) + at, used + SPARE_BYTES)
+        lun = _add_lun(lab, first + len(names) + at, max(used + SPARE_BYTES, volume_bytes))
         size = {"size": short.get("volume_size")} if "volume_size" in short else {}
         lab["volume"].append({"name": volume, "lun": lun, **size})
     return vms, first + len(names) + len(volumes)

@@ -8,6 +8,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure, find
+from model.formats.wording import listed
 from model.status.view import GroupView
 
 ALL: Final = "all"
@@ -57,6 +58,9 @@ def aimed_vms(cluster: ClusterDefinition, aims: Sequence[str], members: Sequence
             found.append(leader)
         else:
             raise Failure(Exit.NOT_FOUND, "the leader of the guests is unknown", "name a VM instead")
+    if not found and MINORITY in map(str.lower, aims):
+        text = f"there is no minority among {listed(members) or 'no VMs'}"
+        raise Failure(Exit.NOT_FOUND, text, "it takes three running VMs; name a VM instead")
     if not found:
         raise Failure(Exit.NOT_FOUND, f"no VM matches {' '.join(aims)}", "name a VM instead")
     return tuple(dict.fromkeys(found))

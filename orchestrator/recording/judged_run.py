@@ -36,11 +36,14 @@ class JudgedRun:
         watcher: It runs unless the run records its own faults.
     """
 
-    def __init__(self, recorder: RunRecorder, healthy_s: float, variables: Mapping[str, str]) -> None:
+    def __init__(
+        self, recorder: RunRecorder, healthy_s: float, variables: Mapping[str, str], *, has_steps: bool
+    ) -> None:
         self.recorder = recorder
         self.criteria = recorder.timeline.began.criteria or Criteria()
         self.recovery_s = self.criteria.max_recovery_s or recorder.default_limit_s(healthy_s)
-        self.watcher = FaultWatcher(recorder)
+        plays_steps = has_steps and not self.criteria.workload  # a watch's workload takes the place of its steps
+        self.watcher = FaultWatcher(recorder, has_other_source=self.criteria.watch and not plays_steps)
         self.workload: commands.UserCommand | None = None
         self.application: ApplicationClient | None = None
         self._variables = variables
@@ -142,13 +145,15 @@ async def judged_run(
     watch_faults: bool,
     variables: Mapping[str, str] | None = None,
     wait_for_service: bool = True,
+    has_steps: bool = False,
 ) -> AsyncIterator[JudgedRun]:
     """Start `recorder`, wait until its clients are served, and start the workload. Raises Failure.
 
     `healthy_s` is the lab's usual limit for a recovery. `variables` select the lab in the user's commands.
+    `has_steps` is set for a scenario.
     """
     async with recorder, contextlib.AsyncExitStack() as stack:
-        run = JudgedRun(recorder, healthy_s, variables or {})
+        run = JudgedRun(recorder, healthy_s, variables or {}, has_steps=has_steps)
         if watch_faults:  # at once, because the clients are already measuring
             await stack.enter_async_context(run.watcher)
         if wait_for_service:

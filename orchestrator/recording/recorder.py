@@ -256,7 +256,7 @@ class RunRecorder(Recorder):
 
         await asyncio.gather(*map(read_back, clients))
         if unread:
-            self.note(f"{listed(sorted(unread))}: stopped or removed by a step, so read back only before it")
+            self.note(f"{listed(sorted(unread))}: read back before a step stopped or removed it, and not at the end")
 
     def _unmeasured(self) -> list[list[str]]:
         return [cluster.clients.unmeasured(cluster.snapshot.definition) for cluster in self.clusters]

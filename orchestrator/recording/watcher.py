@@ -10,7 +10,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NO_NODE, US_PER_S
+from model.cluster.vocabulary import NO_NODE, US_PER_S, NodeId
 from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
@@ -34,9 +34,14 @@ POLL_S: Final = 0.2
 
 
 class FaultWatcher:
-    """Polls for faults during an `async with` block, and adds them to the history and to `schedule`."""
+    """Polls for faults during an `async with` block, and adds them to the history and to `schedule`.
 
-    def __init__(self, recorder: RunRecorder) -> None:
+    A scenario records its own stops, power cuts and broken VMs. With `has_other_source`, another program causes the
+    faults, so the watcher must find those too.
+    """
+
+    def __init__(self, recorder: RunRecorder, *, has_other_source: bool) -> None:
+        self._has_other_source = has_other_source
         self._recorder = recorder
         self._driver = recorder.clusters[rec.HOSTS].observer.driver
         self.schedule = FaultSchedule([cluster.snapshot.definition for cluster in recorder.clusters], recorder.clock)
@@ -47,6 +52,7 @@ class FaultWatcher:
         self._instances: dict[str, str] = {}
         self._known_resets: set[tuple[str, str]] = set()
         self._known_vm_faults: set[InjectedFaultView] = set()
+        self._seen_nodes: set[tuple[int, NodeId]] = set()  # with the numbers of their clusters
         self._polling = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
 
@@ -132,8 +138,7 @@ class FaultWatcher:
         self._begin(recorded, age_s, key=fault.text)
 
     async def _orderly_stop_us(self, host: str, death: VisibleFault) -> int | None:
-        criteria = self._recorder.timeline.began.criteria
-        if criteria is None or not criteria.watch:  # a scenario records its own stops
+        if not self._has_other_source:
             return None
         hosts = self._recorder.clusters[rec.HOSTS]
         await self._recorder.poll()
@@ -189,26 +194,29 @@ class FaultWatcher:
             self._instances[member.name] = member.instance
 
     def _begin_power_cut(self) -> None:
-        """Record the VMs that were reset since the last poll. A scenario records its own steps of this kind."""
+        """Record the VMs that were reset since the last poll."""
         timeline = self._recorder.timeline
         reset = tuple(dict.fromkeys(vm for vm, _ in sorted(timeline.resets - self._known_resets)))
         self._known_resets |= timeline.resets
-        criteria = timeline.began.criteria
         cut = VisibleFault.of(self._hosts, CutGuestPower(reset))
-        if reset and criteria is not None and criteria.watch and cut.text not in self._active:
+        if reset and self._has_other_source and cut.text not in self._active:
             self._begin(cut)
 
     def _record_vm_faults(self) -> None:
-        """Record what other programs have injected into VMs. A scenario records its own steps of this kind."""
-        criteria = self._recorder.timeline.began.criteria
-        if criteria is None or not criteria.watch:
+        """Record what other programs have injected into VMs."""
+        if not self._has_other_source:
             return
         for cluster in self._recorder.clusters:
-            injected = chain.from_iterable(reply.injected for reply in cluster.snapshot.replies.values())
-            for found in sorted(set(injected) - self._known_vm_faults, key=lambda found: found.wall_us):
-                self._known_vm_faults.add(found)
-                if found.wall_us >= self._began_us:
-                    self._record_vm_fault(found, cluster.snapshot.definition)
+            new = []
+            for node, reply in cluster.snapshot.replies.items():
+                unknown = set(reply.injected) - self._known_vm_faults
+                self._known_vm_faults |= unknown
+                # A node's clock may differ from this one, so it dates only what the node's first reply has.
+                was_seen = (cluster.number, node) in self._seen_nodes
+                self._seen_nodes.add((cluster.number, node))
+                new += [found for found in unknown if was_seen or found.wall_us >= self._began_us]
+            for found in sorted(new, key=lambda found: found.wall_us):
+                self._record_vm_fault(found, cluster.snapshot.definition)
 
     def _record_vm_fault(self, found: InjectedFaultView, cluster: ClusterDefinition) -> None:
         step = BreakVm(found.group, found.fault)
@@ -225,7 +233,7 @@ class FaultWatcher:
         if network and process.startswith("switch"):
             self._recorder.note(f"{fault.text}: {PUBLISHED_PORTS}")
         number = self._recorder.begin_fault(
-            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, age_s=age_s
+            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, lun=fault.lun, age_s=age_s
         )
         self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()

@@ -205,7 +205,7 @@ async def _run_in(
     recorder = _recorder(scenario, levels, progress, own_lab=own_lab)
     healthy_s = await healthy_limit_s(levels)
     async with judged_run(
-        recorder, healthy_s, watch_faults=True, variables=variables, wait_for_service=not scenario.timed
+        recorder, healthy_s, watch_faults=True, variables=variables, wait_for_service=not scenario.timed, has_steps=True
     ) as judged:
         levels[0].injector.application = judged.application
         lab = RunningScenarioLab(levels, judged)

@@ -158,6 +158,12 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
     return [Attack(request, request.takes_away(cluster.definition), cluster=number) for request in requests]
 
 
+def _spelled(kind: str) -> str:
+    """Return a kind's present name. As in a scenario's step, an underscore may stand for a hyphen."""
+    kind = kind.replace("_", "-")
+    return OLD_KINDS.get(kind.lower(), kind)
+
+
 def select(attacks: Sequence[Attack], *, kinds: Sequence[str], targets: Sequence[str], risky: bool) -> list[Attack]:
     """Return the attacks of these kinds on these targets. An empty list of either means all.
 
@@ -166,7 +172,7 @@ def select(attacks: Sequence[Attack], *, kinds: Sequence[str], targets: Sequence
         USAGE: No attack is left for a kind or target that was asked for.
     """
     known_targets = list(dict.fromkeys(attack.target for attack in attacks))
-    kinds = [find("kind of fault", OLD_KINDS.get(kind.lower(), kind), list(KINDS)) for kind in kinds]
+    kinds = [find("kind of fault", _spelled(kind), list(KINDS)) for kind in kinds]
     targets = [find("target", target, known_targets) for target in targets]
     matching = [attack for attack in attacks if attack.kind in (kinds or KINDS)]
     matching = [attack for attack in matching if attack.target in (targets or known_targets)]

@@ -93,6 +93,7 @@ class GroupConditions:
             wanted=group.desired_online and not group.paused,
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
+            luns=role.luns,
         )
 
     def _allowed_s(self, role: Role) -> float:

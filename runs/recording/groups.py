@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.vocabulary import GroupState
@@ -35,6 +35,10 @@ class FollowedGroup:
     kind: ClientKind
     broken_s: float | None = None
     """When an injected fault was last known to be in force in the VM."""
+    first_name: str = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.first_name = self.role.name
 
 
 class FollowedGroups:

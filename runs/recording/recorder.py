@@ -171,12 +171,14 @@ class Recorder(ABC):
         survivable: bool = False,
         onset_s: float | None = None,
         absent: tuple[str, ...] = (),
+        lun: int | None = None,
         age_s: float = 0.0,
     ) -> int:
         """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
         at_s = self.clock.now_s() - age_s
         number = next(self._fault_numbers)
-        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, at_s=at_s))
+        began = rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, lun, at_s=at_s)
+        self.history.add(began)
         return number
 
     def end_fault(self, number: int, no_effect: str = "", *, age_s: float = 0.0) -> None:
@@ -196,8 +198,8 @@ class Recorder(ABC):
             group.broken_s = self.clock.now_s()  # the VM may never be seen to run with it
         if isinstance(action, Submit):
             action = Submit(action.operation)  # how it was sent does not matter
-        impact = action.takes_away(cluster).impact
-        number = self.begin_fault(action.category, describe_action(action), impact, age_s=age_s)
+        loss = action.takes_away(cluster)
+        number = self.begin_fault(action.category, describe_action(action), loss.impact, lun=loss.lun, age_s=age_s)
         if isinstance(action, Fault) and (repairs := owed_repairs(action, cluster)):
             self._unrepaired_steps[number] = set(repairs)
         else:
@@ -327,6 +329,18 @@ class Recorder(ABC):
             await self.catch_up()
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
+        self._note_changed_groups()
+
+    def _note_changed_groups(self) -> None:
+        """Name the groups that the verdict does not expect to serve, or that it knows by an earlier name."""
+        expected = {stats.vm for stats in self.timeline.expected_clients()}
+        for cluster in self.clusters:
+            for group in cluster.clients.groups.values():
+                if group.client not in expected:
+                    broken = "" if group.broken_s is None else "; it has not served since it was broken"
+                    self.note(f"{group.client} was left offline or paused, so it need not serve at the end{broken}")
+                if group.role.name != group.first_name:
+                    self.note(f"{group.client} was renamed to {group.role.name}, and appears here by its earlier name")
 
     async def verdict(self) -> RunVerdict:
         """Judge the history, after `finish`. Raises Failure if it could not be written."""

@@ -32,6 +32,7 @@ class VisibleFault:
     """The process, its new state and the network, if a container engine can tell when the fault began."""
     since_us: int | None = None
     """The wall time at which the fault began, if that is known to be earlier than its discovery."""
+    lun: int | None = None
 
     @staticmethod
     def of(cluster: ClusterDefinition, step: Action, text: str = "") -> VisibleFault:
@@ -69,10 +70,11 @@ def volume_faults(cluster: ClusterView) -> Iterator[VisibleFault]:
     for volume in () if cluster.best is None else cluster.best.volumes:
         if volume.space.filler:
             fill = Submit(op.FillVolume(volume.name), retry=True)
-            yield VisibleFault(fill.category, f"{volume.name} is full", FaultImpact.LASTING, fill)
+            yield VisibleFault(fill.category, f"{volume.name} is full", FaultImpact.LASTING, fill, lun=volume.lun)
         if volume.resource is ResourceState.OFFLINE:
             offline = Submit(op.OfflineVolume(volume.name, force=True), retry=True)
-            yield VisibleFault(offline.category, f"{volume.name} is offline", FaultImpact.LASTING, offline)
+            text = f"{volume.name} is offline"
+            yield VisibleFault(offline.category, text, FaultImpact.LASTING, offline, lun=volume.lun)
 
 
 def stopped_group(group: FollowedGroup, timeline: RunTimeline, *, is_paused: bool) -> VisibleFault:

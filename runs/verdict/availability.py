@@ -27,6 +27,7 @@ ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
+MORE_REQUESTS: Final = "lower --interval-ms, or a scenario's `requests_every_s`"
 
 
 def _too_busy(problem: CheckResult) -> CheckResult:
@@ -42,6 +43,19 @@ def _unobserved(timeline: RunTimeline, problem: CheckResult, gap: Gap) -> CheckR
         f"{format_seconds(gap.covered_s(timeline.stalls))} of that"
     )
     return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=f"do not pause the run; {IDLE_MACHINE}")
+
+
+def _too_few_requests(problem: CheckResult, interval_s: float) -> CheckResult:
+    """Return the result for a gap that is too long only with the time between its client's requests."""
+    text = f"{problem.text}, but with a request every {format_seconds(interval_s)}, the outage may have been within it"
+    return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=MORE_REQUESTS)
+
+
+def _left_down(timeline: RunTimeline, problem: CheckResult, gap: Gap, obstacle: str) -> CheckResult:
+    """Return the result for a gap that outlasts its faults, because the cluster no longer starts the group."""
+    text = f"{_describe(timeline, problem.client, gap)}, and the cluster has left it down: {obstacle}"
+    remedy = "see `hvc why`; after too many failures, a group needs `hvc online`, or the step `online`"
+    return replace(problem, text=text, remedy=remedy)
 
 
 def unless_cut_off(timeline: RunTimeline, check: CheckResult) -> CheckResult:
@@ -125,7 +139,7 @@ def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckRes
     if not timeline.is_overdue(failover):
         return None
     has_moved_in_time = failover.moved_s - failover.begin_s <= failover.allowed_s
-    if has_moved_in_time and _has_full_volume(timeline, failover.moved_s):
+    if has_moved_in_time and _has_full_volume(timeline, failover.client, failover.moved_s):
         return None
     text = f"{failover.client} did not fail over within {failover.allowed_s:.0f} s ({failover.loss})"
     if failover.last_obstacle and not has_moved_in_time:
@@ -138,10 +152,11 @@ def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckRes
     return problem
 
 
-def _has_full_volume(timeline: RunTimeline, at_s: float) -> bool:
-    """Return True if an operator kept a volume full at this time. Its VMs then serve on no host."""
+def _has_full_volume(timeline: RunTimeline, client: str, at_s: float) -> bool:
+    """Return True if an operator kept a client's volume full at this time. Its VM then serves on no host."""
     fills = (fault for fault in timeline.faults.values() if fault.began.kind == FillVolume.NAME)
-    return any(fault.began.at_s <= at_s < fault.repaired_s for fault in fills)
+    own = (fault for fault in fills if timeline.can_affect(fault.began, client))
+    return any(fault.began.at_s <= at_s < fault.repaired_s for fault in own)
 
 
 def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
@@ -170,6 +185,8 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
                 f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
             )
             problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
+            if gap == stats.open_gap and (obstacle := cluster.conditions[client].obstacle):
+                problem = _left_down(timeline, problem, gap, obstacle)
             # A node that gets no CPU time is declared down, which costs up to one failover.
             onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)
             is_like_a_failover = gap != stats.open_gap and unexplained_s <= cluster.longest_allowed_s[client]
@@ -200,7 +217,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
         began = fault.began
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
-        if is_harmless or began.client not in ("", client):
+        if is_harmless or not timeline.can_affect(began, client):
             continue
         reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s
@@ -226,16 +243,23 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         cause = listed([fault.began.text for fault in timeline.causes(client, gap)] or [NO_FAULT])
         text = f"{_describe(timeline, client, gap)} ({cause}); the limit is {limit_s:g} s"
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
-        if gap.seconds - gap.covered_s(timeline.stalls) > limit_s:
+        observed_s = gap.seconds - gap.covered_s(timeline.stalls)
+        interval_s = timeline.clients[client].interval_s if client in timeline.clients else 0.0
+        # The outage may have begun an interval after the last success, and ended an interval before the next.
+        if observed_s - 2 * interval_s > limit_s:
             return replace(result, outcome=FAILED)
-        results.append(_unobserved(timeline, result, gap) if gap.seconds > limit_s else result)
+        if observed_s > limit_s:
+            result = _too_few_requests(result, interval_s)
+        elif gap.seconds > limit_s:
+            result = _unobserved(timeline, result, gap)
+        results.append(result)
     if still_down := [stats.vm for stats in timeline.expected_clients() if stats.error]:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
     interval_s = max(stats.interval_s for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE)
     if interval_s > limit_s:
         text = f"requests every {format_seconds(interval_s)} can miss a gap of {limit_s:g} s"
-        return CheckResult(DOWNTIME, INCONCLUSIVE, text, "lower --interval-ms")
+        return CheckResult(DOWNTIME, INCONCLUSIVE, text, MORE_REQUESTS)
     return results[0] if results else CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s")
 
 

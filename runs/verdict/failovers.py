@@ -7,6 +7,7 @@ debt ends when a client is served by another host, when the lost host returns, o
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
@@ -69,6 +70,8 @@ class FailoverTracker:
         self.first_conditions: dict[str, GroupCondition] = {}
         self.longest_allowed_s: dict[str, float] = {}
         """For each client, the longest time that a failover was ever allowed. An operator may change the timing."""
+        self.used_luns: defaultdict[str, set[int]] = defaultdict(set)
+        """For each client, the LUNs on which its group has had a disk."""
         self.failovers: list[OwedFailover] = []
         self.pending: dict[str, OwedFailover] = {}
         self.blocked: list[Gap] = []
@@ -111,6 +114,7 @@ class FailoverTracker:
         for client, condition in self.conditions.items():
             before = earlier.get(client, condition)
             self.longest_allowed_s[client] = max(self.longest_allowed_s.get(client, 0.0), condition.allowed_s)
+            self.used_luns[client].update(condition.luns)
             if before.wanted and before.stranded and before.host in seen.lost and not condition.wanted:
                 # For a group that must not start by itself, it is the cluster that takes it offline.
                 if client not in self.pending:

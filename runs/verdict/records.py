@@ -266,7 +266,7 @@ class ConsoleRead(_Record):
 
 
 class FaultBegan(_Record):
-    """A fault or a maintenance operation, which affects only `client` if that is set.
+    """A fault or a maintenance operation, which affects only `client`, or the disks on `lun`, if that is set.
 
     It is `survivable` if it is known to be the only fault, and the hosts must keep quorum. An outage that begins
     more than `onset_s` after it has another cause, unless a failover follows.
@@ -281,6 +281,7 @@ class FaultBegan(_Record):
     onset_s: float | None = None
     absent: tuple[str, ...] = ()
     """The application's members that it takes away from the others, which should then serve without them."""
+    lun: int | None = None
 
 
 class FaultsPlanned(_Record):
@@ -319,6 +320,7 @@ class GroupCondition(Value, omit_defaults=True):
         wanted: False if an operator has taken it offline or paused it.
         stranded: Why it has nowhere to fail over, even if all other nodes work.
         obstacle: Why the cluster cannot start it now.
+        luns: The LUNs that hold its disks.
     """
 
     host: str
@@ -326,6 +328,7 @@ class GroupCondition(Value, omit_defaults=True):
     wanted: bool = True
     stranded: str = ""
     obstacle: str = ""
+    luns: tuple[int, ...] = ()
 
 
 class ClusterObserved(_Record):

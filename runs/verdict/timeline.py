@@ -51,6 +51,13 @@ class FaultPeriod:
         is_prompt = -NOTICE_S <= other.at_s - began.at_s <= (began.onset_s or NOTICE_S)
         return other.at_s <= self.recovered_s and (is_prompt or other.at_s >= self.repaired_s)
 
+    def is_step_of(self, other: rec.FaultBegan) -> bool:
+        """Return True if this is an operation, and `other` is the state in which it has left a group or a volume."""
+        began = self.began
+        is_operation = began.onset_s is None and self.repaired_s - began.at_s <= NOTICE_S
+        is_state = other.onset_s is not None and (bool(other.client) or other.lun is not None)
+        return is_operation and is_state and other.kind == began.kind and abs(other.at_s - began.at_s) <= NOTICE_S
+
 
 @dataclass(frozen=True, slots=True)
 class KindDowntime:
@@ -236,7 +243,9 @@ class RunTimeline:
             return True
         if began.kind == BROKEN_VM:
             return any(other.began.kind.startswith(BreakVm.NAME) for other in self.faults.values())
-        return began.kind == GUEST_NODE and any(other.has_caused(began) for other in self.faults.values())
+        if began.kind == GUEST_NODE:
+            return any(other.has_caused(began) for other in self.faults.values())
+        return any(other.is_step_of(began) for other in self.faults.values())
 
     def active_faults(self) -> list[FaultPeriod]:
         """Return the faults that are not repaired."""
@@ -320,9 +329,19 @@ class RunTimeline:
         faults = (fault for fault in self.faults.values() if gap.covered_s([fault.period]))
         return sorted(faults, key=lambda fault: fault.began.at_s)
 
+    def can_affect(self, fault: rec.FaultBegan, client: str) -> bool:
+        """Return False if a fault is confined to another group, or to a LUN that the client's group does not need."""
+        if fault.client not in ("", client):
+            return False
+        hosts = self.clusters.get(rec.HOSTS)
+        if fault.lun is None or hosts is None or client not in hosts.used_luns:
+            return True
+        # A real VM may need another VM, as the roles of a guest cluster do.
+        return self.clients[client].kind is not rec.ClientKind.WRITER or fault.lun in hosts.used_luns[client]
+
     def causes(self, client: str, gap: Gap) -> list[FaultPeriod]:
         """Return the faults to blame for a gap. Those that were repaired before it count only if there is no other."""
-        during = [fault for fault in self.faults_during(gap) if fault.began.client in ("", client)]
+        during = [fault for fault in self.faults_during(gap) if self.can_affect(fault.began, client)]
         roots = [fault for fault in during if not self._is_consequence(fault.began)] or during
         in_force = [fault for fault in roots if fault.repaired_s >= gap.begin_s - NOTICE_S]
         suspects = in_force or roots

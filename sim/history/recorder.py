@@ -138,7 +138,9 @@ class SimulatedRecorder(Recorder):
         for text, fault in visible.items():
             if text not in self._in_force:
                 longest_s = max(onset_s(cluster.world.definition) for cluster in self.clusters)
-                number = self.begin_fault(fault.kind, text, fault.impact, client=fault.client, onset_s=longest_s)
+                number = self.begin_fault(
+                    fault.kind, text, fault.impact, client=fault.client, onset_s=longest_s, lun=fault.lun
+                )
                 self._in_force[text] = number
 
     # Evidence

@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
-from runs.verdict.availability import DOWNTIME, FAILS_OVER
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER
+from runs.verdict.check import FAILED, INCONCLUSIVE
+from runs.verdict.judge import RunVerdict
 from sim.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
 
@@ -138,6 +141,10 @@ FILES = {
             { do = "kill", target = "HyperV-1", wait_s = 200 },
         ]
     """,
+    "volume may be larger than its disks need": """
+        lab = { nodes = 2, vms = 1, volumes = 2, volume_size = "256 MiB" }
+        step = [{ do = "add_vm", name = "New", retry = true, expect = { within_s = 60, served = "New" } }]
+    """,
     "offline volume accounts for the whole outage": """
         lab = { nodes = 3, vms = 1, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
         step = [
@@ -198,3 +205,71 @@ def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
     assert verdict is not None
     assert [fault.began.kind for fault in verdict.timeline.root_faults()] == ["set-group", "kill"]
     assert FAILS_OVER in [check.name for check in verdict.problems]
+
+
+def simulated(text: str) -> RunVerdict:
+    verdict = run(parse("test", f'why = "a test"\n{text}'), judged=True).verdict
+    assert verdict is not None
+    return verdict
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        '{ do = "fill_volume", volume = "Volume1", retry = true }',
+        '{ do = "offline_volume", volume = "Volume1", force = true, retry = true }',
+        '{ do = "mask_lun", lun = 4 }',
+    ],
+)
+def test_fault_of_one_lun_does_not_account_for_a_vm_on_another(fault: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 2, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }}
+        step = [
+            {fault},
+            {{ do = "mask_lun", lun = 3, wait_s = 10 }},
+            {{ do = "unmask_lun", lun = 3, wait_s = 300 }},
+            {{ do = "online", name = "D2", retry = true }},
+            {{ do = "repair", wait_s = 10 }},
+            {{ do = "online", name = "D1", retry = true, reply = "any" }},
+        ]
+    """)
+    outages = next(check for check in verdict.checks if check.name == ACCOUNTED)
+    assert (outages.outcome, outages.client) == (FAILED, "D2")
+
+
+def test_vm_that_stays_failed_is_reported_with_the_reason_of_the_cluster() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1 }
+        step = [{ do = "mask_lun", lun = 2, wait_s = 10 }, { do = "unmask_lun", lun = 2 }]
+    """)
+    assert "failover period" in verdict.problems[0].text
+    assert "hvc online" in verdict.problems[0].remedy
+
+
+@pytest.mark.parametrize(("every_s", "outcome"), [(60, INCONCLUSIVE), (1, FAILED)])
+def test_gap_fails_the_downtime_limit_only_if_the_requests_show_it(every_s: int, outcome: JunitOutcome) -> None:
+    verdict = simulated(f"""
+        requests_every_s = {every_s}
+        verdict = {{ max_downtime_s = 0.3 }}
+        lab = {{ nodes = 3, vms = 2 }}
+        step = [{{ wait_s = 5 }}, {{ do = "kill", target = "HyperV-1", wait_s = 30 }}]
+    """)
+    assert [(check.name, check.outcome) for check in verdict.problems] == [(DOWNTIME, outcome)]
+
+
+def test_verdict_names_a_stopped_vm_that_is_broken_and_a_renamed_vm() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 2 }
+        step = [
+            { do = "break_vm", target = "D1", fault = "os-corruption", wait_s = 30 },
+            { do = "offline", name = "D1", retry = true },
+            { do = "offline", name = "D2", retry = true, wait_s = 10 },
+            { do = "rename_vm", vm = "D2", new_name = "Web", retry = true },
+            { do = "online", name = "Web", retry = true },
+        ]
+    """)
+    broken, renamed = verdict.timeline.notes
+    assert broken.startswith("D1 was left offline")
+    assert "broken" in broken
+    assert renamed.startswith("D2 was renamed to Web")
+    assert [fault.began.kind for fault in verdict.timeline.root_faults()].count("offline") == 2

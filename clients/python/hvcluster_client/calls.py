@@ -822,8 +822,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split, they leave out the VMs that are not running. `minority` includes the leader.
-                That is known from `hvc chaos --client`, or else from a floating address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
+                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
 
         Returns:
             What happened, and a suggested next step.
@@ -847,8 +848,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split, they leave out the VMs that are not running. `minority` includes the leader.
-                That is known from `hvc chaos --client`, or else from a floating address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
+                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
 
         Returns:
             What happened, and a suggested next step.
@@ -871,8 +873,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split, they leave out the VMs that are not running. `minority` includes the leader.
-                That is known from `hvc chaos --client`, or else from a floating address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
+                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
 
         Returns:
             What happened, and a suggested next step.
@@ -893,8 +896,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split, they leave out the VMs that are not running. `minority` includes the leader.
-                That is known from `hvc chaos --client`, or else from a floating address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
+                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
 
         Returns:
             What happened, and a suggested next step.
@@ -917,8 +921,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split, they leave out the VMs that are not running. `minority` includes the leader.
-                That is known from `hvc chaos --client`, or else from a floating address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
+                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
 
         Returns:
             What happened, and a suggested next step.

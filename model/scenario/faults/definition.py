@@ -35,6 +35,7 @@ class FaultLoss(Value):
         nodes: The nodes whose votes the others lose.
         witness: Whether they lose the witness's vote.
         group: The VM or role, if the fault affects nothing else.
+        lun: The LUN, if the fault affects only the groups that have a disk on it.
         irreplaceable: Why no cluster of this design keeps its VMs running, whatever the votes are, or "".
     """
 
@@ -43,6 +44,7 @@ class FaultLoss(Value):
     witness: bool = False
     group: str = ""
     irreplaceable: str = ""
+    lun: int | None = None
 
 
 def worst_loss(losses: Iterable[FaultLoss]) -> FaultLoss:

@@ -50,7 +50,7 @@ class HideLun(Fault):
     def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         if self.lun == cluster.witness_lun:
             return FaultLoss(FaultImpact.NONE, witness=True)
-        return FaultLoss(FaultImpact.LASTING, irreplaceable="it takes away the only copy of a disk")
+        return FaultLoss(FaultImpact.LASTING, irreplaceable="it takes away the only copy of a disk", lun=self.lun)
 
 
 class PresentLun(Fault):

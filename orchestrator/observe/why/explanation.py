@@ -81,6 +81,8 @@ def summary(account: AssignmentHistory, definition: ClusterDefinition) -> str:
     match account.trigger:
         case Trigger.MOVE:
             return f"{name} was moved{before} to {owner} as planned: {reason}."
+        case Trigger.NODE if account.previous == account.owner:
+            return f"{name} was restarted on {owner}, which had left the membership and has returned: {reason}."
         case Trigger.NODE:
             lost = definition.node_name(account.previous)
             return f"{name} failed over{before} to {owner} because {lost} was removed from membership: {reason}."
