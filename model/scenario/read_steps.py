@@ -444,12 +444,15 @@ def _read_target(step: Table, kind: type[TargetedFault], field: Field, names: La
 
 
 def _processes(cluster: ClusterDefinition) -> dict[str, str]:
-    """Return the processes other than nodes, by each name that they may be given. A broker has its network's too."""
+    """Return the processes other than nodes, by each name that they may be given.
+
+    A broker has its network's too, and the array that of its container.
+    """
     names = [targets.ARRAY, targets.SWITCH, *(BUS + bus for bus in cluster.buses)]
     if cluster.file_witness is not None:
         names.append(targets.WITNESS)
     brokers = {BUS + network.name: BUS + network.bus for network in cluster.cluster_networks}
-    return {name: name for name in names} | brokers
+    return {name: name for name in names} | brokers | {"array": targets.ARRAY}
 
 
 def _read_links(step: Table, names: LabNames) -> tuple[str, ...]:

@@ -51,6 +51,7 @@ class RecorderOptions:
         interval_s: The time between a client's requests. None suits the size of the lab.
         planned_s: How long the run is expected to take, so that the clients can spread their writes.
         own_lab: The lab was created for this run. Its whole past is checked, and its disks need not be spared.
+        request_s: How long a simulated client waits for a reply.
     """
 
     source: str
@@ -59,6 +60,7 @@ class RecorderOptions:
     interval_s: float | None = None
     planned_s: float = 0.0
     own_lab: bool = False
+    request_s: float = REQUEST_S
     clients: ClientChoice = field(default_factory=ClientChoice)
 
 

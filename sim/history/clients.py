@@ -18,7 +18,7 @@ from model.status import served
 from model.status.cluster_view import ClusterView
 from runs.clock import Clock
 from runs.recording.groups import ClientChoice, FollowedGroup, FollowedGroups, disk_identity, free_name
-from runs.recording.limits import REQUEST_S, STALL_S
+from runs.recording.limits import STALL_S
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
 from runs.verdict.timeline import RunTimeline
@@ -57,6 +57,7 @@ class RecordedClients(FollowedGroups, ClientListener):
         cluster: int,
         choice: ClientChoice,
         guest_nodes: Collection[str],
+        request_s: float,
     ) -> None:
         super().__init__(choice, guest_nodes)
         self.values: dict[bytes, str] = {}
@@ -65,6 +66,7 @@ class RecordedClients(FollowedGroups, ClientListener):
         self._timeline = timeline
         self._clock = clock
         self._cluster = cluster
+        self._request_s = request_s
         self._by_name: dict[str, FollowedGroup] = {}
         self._open: dict[int, _Request] = {}
         self._given_up: dict[int, _Request] = {}
@@ -168,7 +170,7 @@ class RecordedClients(FollowedGroups, ClientListener):
 
     def end_overdue(self) -> None:
         """End the requests on which a real client would time out."""
-        deadline_s = self._clock.now_s() - REQUEST_S
+        deadline_s = self._clock.now_s() - self._request_s
         for ticket, request in list(self._open.items()):
             if request.sent_s <= deadline_s:
                 self._give_up(ticket, rec.RequestOutcome.UNKNOWN, "no reply")

@@ -82,6 +82,7 @@ class SimulatedRecorder(Recorder):
                 cluster=number,
                 choice=options.clients,
                 guest_nodes=guest_nodes,
+                request_s=options.request_s,
             )
             self.clusters.append(RecordedWorld(number, world, clients, self.history, self.clock))
         self._array = RecordedArray(self.history, self.clock, [cluster.layout for cluster in self.clusters])

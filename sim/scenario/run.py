@@ -67,7 +67,9 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
     if judged:
         criteria = _criteria(scenario)
         clients = ClientChoice(guest_nodes=criteria is not None)
-        options = RecorderOptions(scenario.name, criteria, own_lab=True, clients=clients)
+        options = RecorderOptions(
+            scenario.name, criteria, own_lab=True, request_s=_request_s(scenario), clients=clients
+        )
         lab.recorder = SimulatedRecorder([cluster.world for cluster in lab.world.clusters], options)
     runner = ScenarioRunner(scenario, lab)
     warning = ""
@@ -90,6 +92,12 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
     )
 
 
+def _request_s(scenario: Scenario) -> float:
+    """Return the virtual time that a client's timeout is worth at the timing that `hvc run` would use."""
+    recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
+    return REQUEST_S / (recorded_scale or LAB_TIME_SCALE) * scenario.lab.properties.time_scale
+
+
 def _criteria(scenario: Scenario) -> Criteria | None:
     if scenario.criteria is not None and scenario.criteria.time_scale is None:  # the timing that `hvc run` would use
         scenario = replace(scenario, criteria=replace(scenario.criteria, time_scale=LAB_TIME_SCALE))
@@ -110,7 +118,7 @@ async def _conclude(
         if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
             await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))
         elif is_intact:  # the clients may not have had their first turn
-            await recorder.until_served(REQUEST_S / LAB_TIME_SCALE * scenario.lab.properties.time_scale)
+            await recorder.until_served(_request_s(scenario))
     except InvariantViolation as error:
         recorder.history.add(StepsEnded(steps, f"after the last step: {error}", at_s=recorder.clock.now_s()))
     await recorder.finish()

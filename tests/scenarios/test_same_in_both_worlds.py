@@ -85,6 +85,10 @@ STEPS = {
         { do = "restore_checkpoint", vm = "D1", name = "good", start = false, retry = true },
         { expect = { within_s = 60, down = "D1" } },
     """,
+    "array has the name of its container": """
+        { do = "kill", target = "array", wait_s = 2 },
+        { do = "start", target = "array" },
+    """,
     "names are in lower case": """
         { remember = true, do = "kill", target = "hyperv-1" },
         { expect = { within_s = 90, moved = "d1", node = "hyperv-1", state = "DOWN" } },
@@ -157,6 +161,11 @@ FILES = {
     "stopped guest node is started at the end": """
         lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"] }
         step = [{ do = "offline", name = "G1", retry = true, expect = { within_s = 60, down = "G1" } }]
+    """,
+    "slow array is no timeout": """
+        verdict = { max_downtime_s = 1 }
+        lab = { nodes = 3, vms = 1, owners = [1] }
+        step = [{ do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 30 }]
     """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
