@@ -12,7 +12,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.lab.lab import LAB_TIME_SCALE
 from model.scenario.actions import Action
-from model.scenario.faults import Fault, PartitionNodes, RepairAll
+from model.scenario.faults import Fault, KillProcess, PartitionNodes, RepairAll
 from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
@@ -78,6 +78,8 @@ class RunningScenarioLab:
         recorder.record_step(action, cluster.driver.definition, age_s=self.clock.now_s() - began_s)
         if is_watched(action):
             await self._judged.watcher.poll()
+        if isinstance(action, KillProcess) and recorder.timeline.began.criteria is not None:
+            await recorder.poll()  # the next step may start the host before the next regular poll
 
     async def _inject(self, cluster: ClusterUnderTest, action: Action) -> None:
         await cluster.injector.inject(action)

@@ -5,6 +5,7 @@ A missed time limit is inconclusive if this machine's load can explain it.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Final
 
 from model.formats.counts import count
@@ -94,17 +95,25 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         text = f"{count(len(shown), 'failover')} of {listed(moved)}, within the {allowed} allowed"
         if others := [client for client in timeline.clients if client not in moved]:
             text += f"; none was seen for {listed(others)}"
-        return CheckResult(FAILS_OVER, PASSED, text)
+        return CheckResult(FAILS_OVER, PASSED, text + _waivers(timeline))
     outcome = INCONCLUSIVE if criteria.require_failover else NOT_CHECKED
     if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
         first = unfinished[0]
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
+        if first.period.seconds > first.allowed_s:
+            remedy = "it kept serving there, so kill that host to see a failover"
         return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
-    text = "no VM was seen to lose its host while the cluster had quorum"
-    remedy = "kill a host that has VMs, in a cluster that keeps quorum without it"
+    text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
+    remedy = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
     if criteria.client:
         remedy = "add --kind kill, or run without --client"
     return CheckResult(FAILS_OVER, outcome, text, remedy)
+
+
+def _waivers(timeline: RunTimeline) -> str:
+    """Return the end of a sentence that says when no failover was owed, or ""."""
+    reasons = dict.fromkeys(chain.from_iterable(cluster.waivers for cluster in timeline.clusters.values()))
+    return f"; none was owed while {' or '.join(reasons)}" if reasons else ""
 
 
 def _was_seamless(timeline: RunTimeline, failover: OwedFailover) -> bool:

@@ -278,7 +278,20 @@ def test_verdict_names_a_stopped_vm_that_is_broken_and_a_renamed_vm() -> None:
         ]
     """)
     broken, renamed = verdict.timeline.notes
-    assert broken.startswith("D1 was left offline")
+    assert broken.startswith("D1 is to stay offline")
     assert "broken" in broken
     assert renamed.startswith("D2 was renamed to Web")
     assert [fault.began.kind for fault in verdict.timeline.root_faults()].count("offline") == 2
+
+
+def test_verdict_says_when_no_failover_was_owed() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1, owners = [1] }
+        step = [
+            { do = "cut", target = "HyperV-2", links = "array" },
+            { do = "cut", target = "HyperV-3", links = "array", wait_s = 30 },
+            { do = "kill", target = "HyperV-1", wait_s = 100 },
+        ]
+    """)
+    failovers = next(check for check in verdict.checks if check.name == FAILS_OVER)
+    assert "none was owed while no node reaches the array" in failovers.text
