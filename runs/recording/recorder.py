@@ -338,7 +338,7 @@ class Recorder(ABC):
         expected = {stats.vm for stats in self.timeline.expected_clients()}
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
-                if group.client not in expected:
+                if group.client not in expected and not self.timeline.is_left_offline(group.client):
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
                     self.note(f"{group.client} is to stay offline or paused, so it need not serve at the end{broken}")
                 if group.role.name != group.first_name:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from runs.recording.recorder import Recorder
+from model.formats.wording import format_seconds, listed
+from runs.recording.recorder import POLL_S, Recorder
 from runs.verdict.records import RecoveryEnded, StepsEnded
 
 from .runner import ScenarioRunner
@@ -22,9 +23,23 @@ async def end_steps(
     if problem:
         return problem
     if recorder.timeline.began.criteria is not None:
-        await recorder.until_failed_over()  # the repair would hide a failover that does not happen
+        await _until_failed_over(recorder)
     repaired_s = clock.now_s()
     problem = await runner.recover()
     await watch()
     recorder.history.add(RecoveryEnded(repaired_s, (problem,) if problem else (), at_s=clock.now_s()))
     return problem
+
+
+async def _until_failed_over(recorder: Recorder) -> None:
+    """Wait for the failovers that are owed, because the repair would hide one that does not happen."""
+    began_s = recorder.clock.now_s()
+    await recorder.poll()
+    losses = list(dict.fromkeys(failover.loss for failover in recorder.pending_failovers()))
+    await recorder.until_failed_over()
+    waited_s = recorder.clock.now_s() - began_s
+    if losses and waited_s > POLL_S:
+        recorder.note(
+            f"{listed(losses)} after the last step, so the repair waited {format_seconds(round(waited_s, 1))} for the "
+            "failover; to repair it sooner, add a `repair` step"
+        )

@@ -295,3 +295,12 @@ def test_verdict_says_when_no_failover_was_owed() -> None:
     """)
     failovers = next(check for check in verdict.checks if check.name == FAILS_OVER)
     assert "none was owed while no node reaches the array" in failovers.text
+
+
+@pytest.mark.parametrize(("last_step", "notes"), [("{ wait_s = 1 }", 1), ('{ do = "repair" }', 0)])
+def test_verdict_says_that_the_last_repair_has_waited_for_a_failover(last_step: str, notes: int) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1, owners = [1] }}
+        step = [{{ do = "freeze", target = "HyperV-1", wait_s = 1 }}, {last_step}]
+    """)
+    assert sum("the repair waited" in note for note in verdict.timeline.notes) == notes
