@@ -10,6 +10,7 @@ from model.cluster.policy import Priority
 from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, ResourceState
 from model.cluster.votes import majority
+from model.formats.wording import listed
 from model.links.carried import carried_faults
 from model.links.table import LinkKind, LinkRule
 from model.status.cluster_view import ClusterView, group_problem
@@ -118,9 +119,12 @@ class GroupConditions:
         owner = self._cluster.node(group.owner)
         is_unplaced = owner is None or owner.state is NodeState.DOWN or group.state is GroupState.OFFLINE
         has_no_timer = not group.problem.retry_us
-        if group.state is GroupState.FAILED or (is_unplaced and has_no_timer):
+        if group.state is GroupState.FAILED:
             return group_problem(group)
-        return ""
+        if not (is_unplaced and has_no_timer):
+            return ""
+        paused = [node.name for node in self._cluster.nodes if node.state is NodeState.PAUSED]
+        return group_problem(group) + (f" (paused: {listed(paused)})" if paused else "")
 
 
 def ends_quorum(cluster: ClusterView, lost: Collection[str], *, with_witness: bool = False) -> bool:

@@ -35,11 +35,12 @@ async def _until_failed_over(recorder: Recorder) -> None:
     """Wait for the failovers that are owed, because the repair would hide one that does not happen."""
     began_s = recorder.clock.now_s()
     await recorder.poll()
-    losses = list(dict.fromkeys(failover.loss for failover in recorder.pending_failovers()))
+    in_force = [fault.began.text for fault in recorder.timeline.active_faults()]
+    is_owed = bool(recorder.pending_failovers())
     await recorder.until_failed_over()
     waited_s = recorder.clock.now_s() - began_s
-    if losses and waited_s > POLL_S:
+    if in_force and is_owed and waited_s > POLL_S:
         recorder.note(
-            f"{listed(losses)} after the last step, so the repair waited {format_seconds(round(waited_s, 1))} for the "
-            "failover; to repair it sooner, add a `repair` step"
+            f"no step has repaired {listed(in_force)}, so the repair waited {format_seconds(round(waited_s, 1))} for "
+            "the failover; to repair it sooner, add a `repair` step"
         )

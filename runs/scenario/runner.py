@@ -10,11 +10,11 @@ from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action, Submit, describe_action
-from model.scenario.faults import BreakVm, Fault, RepairAll
+from model.scenario.faults import BreakVm, Fault, KillProcess, RepairAll
 from model.scenario.injection import stop_in
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
-from model.scenario.targets import OTHER_SIDE
+from model.scenario.targets import ORCHESTRATOR, OTHER_SIDE
 from model.status import health
 from model.values import replace
 
@@ -100,7 +100,8 @@ class ScenarioRunner:
         self._other_side = injection.other_side or self._other_side
         # The requests that `repair` sends take effect later.
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
-            self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}")
+            why = " (the simulator has none)" if action == KillProcess(ORCHESTRATOR) else ""
+            self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}{why}")
         self._follow_guest_nodes(action)
 
     def _follow_guest_nodes(self, action: Action) -> None:

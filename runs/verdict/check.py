@@ -36,4 +36,4 @@ class CheckResult:
 def worst_of(problems: Sequence[CheckResult]) -> CheckResult:
     """Combine the problems that one check has found. Failures come first, and decide the outcome."""
     ordered = sorted(problems, key=lambda problem: problem.outcome is not FAILED)
-    return replace(ordered[0], text=summarize([problem.text for problem in ordered], limit=3))
+    return replace(ordered[0], text=summarize(list(dict.fromkeys(problem.text for problem in ordered)), limit=3))

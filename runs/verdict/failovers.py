@@ -56,10 +56,13 @@ class OwedFailover:
 
     def impossible(self, now_s: float) -> str:
         """Return the cluster's own reason why the failover cannot happen, or ""."""
-        if self.new_host or self.ending is FailoverEnding.WAIVED:
+        if self.new_host:
             return ""
         has_lasted = min(now_s, self.end_s) - self.obstacle_since_s >= OBSTACLE_S
-        return self.stranded or (self.obstacle if has_lasted else "")
+        obstacle = self.obstacle if has_lasted else ""
+        if self.ending is FailoverEnding.WAIVED:  # a later fault does not excuse what the cluster had already refused
+            return "" if self.displaced else obstacle
+        return self.stranded or obstacle
 
 
 class FailoverTracker:

@@ -163,7 +163,7 @@ FILES = {
         step = [{ do = "offline", name = "G1", retry = true, expect = { within_s = 60, down = "G1" } }]
     """,
     "slow array is no timeout": """
-        verdict = { max_downtime_s = 1 }
+        verdict = { max_downtime_s = 1.2, time_scale = 0.1 }
         lab = { nodes = 3, vms = 1, owners = [1] }
         step = [{ do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 30 }]
     """,
@@ -304,3 +304,20 @@ def test_verdict_says_that_the_last_repair_has_waited_for_a_failover(last_step: 
         step = [{{ do = "freeze", target = "HyperV-1", wait_s = 1 }}, {last_step}]
     """)
     assert sum("the repair waited" in note for note in verdict.timeline.notes) == notes
+
+
+@pytest.mark.parametrize("later", ['{ do = "kill", target = "san" }', '{ do = "offline", name = "D1", retry = true }'])
+def test_later_step_does_not_excuse_a_failover_that_the_cluster_has_refused(later: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1, owners = [1] }}
+        step = [
+            {{ do = "pause", name = "HyperV-2", retry = true }},
+            {{ do = "pause", name = "HyperV-3", retry = true }},
+            {{ do = "kill", target = "HyperV-1", wait_s = 30 }},
+            {later},
+            {{ wait_s = 2 }},
+            {{ do = "repair" }},
+        ]
+    """)
+    assert (verdict.problems[0].name, verdict.problems[0].outcome) == (FAILS_OVER, FAILED)
+    assert "paused: HyperV-2 and HyperV-3" in verdict.problems[0].text
