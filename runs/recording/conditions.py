@@ -72,7 +72,27 @@ def why_blocked(lab: LabState, link_faults: Sequence[LinkRule]) -> str:
         return "no cluster network is left"
     if cluster.replies and all(_lacks_storage(cluster, link_faults, node) for node in cluster.replies):
         return "no node reaches the array"
+    if _cuts_prevent_majority(lab, link_faults):
+        return "no majority of the votes can replicate the database"
     return ""
+
+
+def _cuts_prevent_majority(lab: LabState, link_faults: Sequence[LinkRule]) -> bool:
+    """Return True if no running node reaches a majority over `peers`. Its heartbeats may still show a quorum."""
+    cuts = set()
+    for rule in link_faults:
+        if rule.kind is LinkKind.PEERS and rule.impairment is None and rule.direction == "both":
+            cuts.update(frozenset((rule.node, int(end))) for end in rule.ends)
+    best = lab.cluster.best
+    if not cuts or best is None or best.disk_only:
+        return False
+    total = sum(node.dynamic_weight for node in best.nodes) + best.witness_dynamic_weight
+    running = [node for node in best.nodes if node.name not in lab.stopped and not node.outside]
+    for node in running:
+        votes = sum(peer.dynamic_weight for peer in running if frozenset((node.id, peer.id)) not in cuts)
+        if votes + best.witness_dynamic_weight >= majority(total):
+            return False
+    return True
 
 
 class GroupConditions:

@@ -10,7 +10,7 @@ from typing import Final
 
 from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
-from model.operations import FillVolume
+from model.operations import FillVolume, OfflineVolume
 from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
 from model.status.health import summarize
@@ -20,7 +20,7 @@ from model.values import replace
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
-from .records import ClientKind
+from .records import HOSTS, ClientKind
 from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
@@ -88,6 +88,8 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in _design_flaws(timeline)]
     if problems:
         return worst_of(problems)
+    # One that is overdue without a problem has waited for its volume, and so shows nothing.
+    owed = [failover for failover in owed if not timeline.is_overdue(failover)]
     shown = [failover for failover in owed if failover.ending is FailoverEnding.SERVED and not failover.displaced]
     if shown:
         moved = list(dict.fromkeys(failover.client for failover in shown))
@@ -150,15 +152,26 @@ def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckRes
     has_moved_in_time = failover.moved_s - failover.begin_s <= failover.allowed_s
     if has_moved_in_time and _has_full_volume(timeline, failover.client, failover.moved_s):
         return None
+    if down_s - period.covered_s(_offline_volume_periods(timeline, failover)) <= failover.allowed_s:
+        return None
     text = f"{failover.client} did not fail over within {failover.allowed_s:.0f} s ({failover.loss})"
     if failover.last_obstacle and not has_moved_in_time:
         text += f": {failover.last_obstacle}"
+    elif failover.new_host and not has_moved_in_time:
+        text += f": it moved to {failover.new_host} only after {failover.moved_s - failover.begin_s:.0f} s"
     elif failover.new_host:
         text += f": it moved to {failover.new_host}, but did not serve its client in time"
     problem = replace(problem, text=text)
     if down_s - period.covered_s(timeline.stalls) <= failover.allowed_s:
         return _too_busy(problem)
     return problem
+
+
+def _offline_volume_periods(timeline: RunTimeline, failover: OwedFailover) -> list[Gap]:
+    """Return when an operator kept a volume offline that the group needs. No host could run it then."""
+    luns = timeline.clusters[HOSTS].used_luns.get(failover.client, ())
+    faults = (fault for fault in timeline.faults.values() if fault.began.kind == OfflineVolume.NAME)
+    return [Gap(fault.began.at_s, fault.repaired_s) for fault in faults if fault.began.lun in luns]
 
 
 def _has_full_volume(timeline: RunTimeline, client: str, at_s: float) -> bool:

@@ -141,6 +141,8 @@ class RunTimeline:
                 self.ended = record
             case rec.RunNote():
                 self.notes.append(record.text)
+            case rec.WritesDiscarded():
+                self._note(f"{record.client}: a step has restored a checkpoint, which gave up the later writes")
             case rec.RunError():
                 self.errors.append(record.text)
             case rec.CommandEnded():
@@ -153,6 +155,10 @@ class RunTimeline:
                 self._fact(record)
             case _:
                 self._guests(record)
+
+    def _note(self, text: str) -> None:
+        if text not in self.notes:
+            self.notes.append(text)
 
     def _fault_began(self, record: rec.FaultBegan) -> None:
         self.faults[record.fault] = FaultPeriod(record)

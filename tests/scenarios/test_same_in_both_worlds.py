@@ -149,6 +149,20 @@ FILES = {
         lab = { nodes = 2, vms = 1, volumes = 2, volume_size = "256 MiB" }
         step = [{ do = "add_vm", name = "New", retry = true, expect = { within_s = 60, served = "New" } }]
     """,
+    "offline volume is no slow failover": """
+        lab = { nodes = 3, vms = 1, owners = [1], volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
+        step = [
+            { do = "offline_volume", volume = "Volume1", force = true, retry = true, wait_s = 30 },
+            { do = "kill", target = "HyperV-1", wait_s = 90 },
+        ]
+    """,
+    "no failover is owed without a majority that can replicate": """
+        lab = { nodes = 3, vms = 3 }
+        step = [
+            { do = "cut", target = "leader", links = "peers", wait_s = 1 },
+            { do = "kill", target = "a follower", wait_s = 90 },
+        ]
+    """,
     "offline volume accounts for the whole outage": """
         lab = { nodes = 3, vms = 1, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
         step = [
