@@ -14,7 +14,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.errors import Exit, Failure
 from model.operations.preparation import OperationToPrepare, PreparedOperation
 from model.scenario.actions import Submit
-from model.scenario.injection import RETRIED_CODES, stop_in
+from model.scenario.injection import RETRIED_CODES
 from model.scenario.replies import NO_REPLY, RequestReply, unsent_reply
 from model.scenario.scenario import OK
 from model.storage.checkpoints import common_ancestor
@@ -67,8 +67,8 @@ class StepRequests:
                 preparation = LabPreparation(self._observer, snapshot, min_blocks=LUN_BYTES // BLOCK_BYTES)
                 prepared = await preparation.run(operation, unchecked=unchecked)
                 return self._send_prepared(prepared, at, retry=submit.retry)
-            if (stop := stop_in(submit)) is not None and self.recorder is not None:
-                await self.recorder.read_back_before_stop(stop)
+            if self.recorder is not None:
+                await self.recorder.read_back_before(submit)
         except Failure as error:
             return asyncio.sleep(0, unsent_reply(error))
         if isinstance(operation, op.Stop | op.Shutdown):

@@ -13,12 +13,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.criteria import Criteria
 from model.scenario.faults import BreakVm, Fault, FaultImpact, RepairAll
-from model.scenario.injection import GroupStop, owed_repairs
+from model.scenario.injection import GroupStop, owed_repairs, stop_in
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
 from runs.clock import Clock, ShownWait
@@ -316,6 +317,18 @@ class Recorder(ABC):
         return unserved + [name for name in others if not self._has_written_since(name, since_s)]
 
     # The end
+
+    async def read_back_before(self, action: Action) -> None:
+        """Call `read_back_before_stop` for each group that an action may stop. Raises Failure."""
+        if (stop := stop_in(action)) is not None:
+            await self.read_back_before_stop(stop)
+        elif isinstance(action, Submit) and isinstance(drain := action.operation, op.Pause) and drain.force:
+            await self.poll()
+            for cluster in self.clusters:
+                for group in list(cluster.clients.groups.values()):
+                    condition = cluster.conditions.get(group.client)
+                    if condition is not None and condition.host.lower() == drain.name.lower():
+                        await self.read_back_before_stop(GroupStop(group.role.name))
 
     @abstractmethod
     async def read_back_before_stop(self, stop: GroupStop) -> None:

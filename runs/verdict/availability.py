@@ -104,7 +104,8 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
         if first.period.seconds > first.allowed_s:
             remedy = "it kept serving there, so kill that host to see a failover"
-        return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
+        text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
+        return CheckResult(FAILS_OVER, outcome, text, remedy)
     text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
     remedy = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
     if criteria.client:
@@ -312,7 +313,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
     criteria = timeline.began.criteria
     has_other_evidence = criteria is None or bool(criteria.verify)
     outcome = NOT_CHECKED if has_other_evidence else INCONCLUSIVE
-    return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add --verify")
+    return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add a verify command")
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

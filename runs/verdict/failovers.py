@@ -79,7 +79,7 @@ class FailoverTracker:
         self.pending: dict[str, OwedFailover] = {}
         self.blocked: list[Gap] = []
         self.waivers: list[str] = []
-        """Each reason for which the groups of a lost host were owed no failover."""
+        """Each reason for which no failover was owed for a time."""
         self.group_wait_s = 0.0
         self.quorum = True
         self.broken: set[str] = set()
@@ -111,7 +111,7 @@ class FailoverTracker:
             self.blocked.append(Gap(seen.at_s, math.inf))
         elif was_blocked and not is_blocked:
             self.blocked[-1] = Gap(self.blocked[-1].begin_s, seen.at_s)
-        if is_blocked and seen.lost and (seen.blocked or NO_QUORUM) not in self.waivers:
+        if is_blocked and (seen.blocked or NO_QUORUM) not in self.waivers:
             self.waivers.append(seen.blocked or NO_QUORUM)
         self.group_wait_s = seen.group_wait_s
         self.quorum = seen.quorum

@@ -15,7 +15,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action
-from model.scenario.injection import GroupStop, stop_in
+from model.scenario.injection import GroupStop
 from model.scenario.nested import targets_nested
 from model.status import health, served
 from runs.clock import run_in_virtual_time
@@ -121,8 +121,7 @@ class SimulatedRecorder(Recorder):
     @contextlib.contextmanager
     def injecting(self, action: Action) -> Iterator[None]:
         """Record the fault or operation that the block injects, unless the block raises."""
-        if (stop := stop_in(action)) is not None:
-            run_in_virtual_time(self.read_back_before_stop(stop))
+        run_in_virtual_time(self.read_back_before(action))
         yield
         if self._watches_faults:
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
@@ -164,6 +163,9 @@ class SimulatedRecorder(Recorder):
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
                 reason = served.why_unserved(cluster.state.cluster, {}, group.role.name)
+                condition = cluster.conditions.get(group.client)
+                if condition is not None and condition.obstacle:
+                    reason = condition.obstacle
                 if group.client == client and reason and client not in self.timeline.explanations:
                     self.history.add(rec.GroupExplained(client, (reason,), at_s=self.clock.now_s()))
 

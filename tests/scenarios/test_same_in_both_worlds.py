@@ -163,6 +163,10 @@ FILES = {
             { do = "kill", target = "a follower", wait_s = 90 },
         ]
     """,
+    "forced drain turns a VM off": """
+        lab = { nodes = 3, vms = 2, owners = [1, 2], vm.D1 = { possible = [1] } }
+        step = [{ wait_s = 10 }, { do = "pause", name = "HyperV-1", drain = true, force = true, wait_s = 20 }]
+    """,
     "offline volume accounts for the whole outage": """
         lab = { nodes = 3, vms = 1, volumes = 1, on_volumes = 1, volume_size = "8 MiB" }
         step = [
