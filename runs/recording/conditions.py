@@ -79,7 +79,7 @@ def why_blocked(lab: LabState, link_faults: Sequence[LinkRule]) -> str:
 
 def _cuts_prevent_majority(lab: LabState, link_faults: Sequence[LinkRule]) -> bool:
     """Return True if no running node reaches a majority over `peers`. Its heartbeats may still show a quorum."""
-    cuts = set()
+    cuts: set[frozenset[int]] = set()
     for rule in link_faults:
         if rule.kind is LinkKind.PEERS and rule.impairment is None and rule.direction == "both":
             cuts.update(frozenset((rule.node, int(end))) for end in rule.ends)
