@@ -36,6 +36,7 @@ from orchestrator.operate.storage import luns
 
 if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosResult
+    from runs.chaos.design import AssessedDesign
 
 SERVICES: Final = (*(BUS + bus for bus in BUS_LETTERS), WITNESS, ARRAY)
 """The processes other than nodes that a simulation has."""
@@ -107,6 +108,16 @@ def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
     return replace(lab, assumptions=(*lab.assumptions, Assumption(text)))
 
 
+def design_of(snapshots: Sequence[Snapshot]) -> AssessedDesign:
+    """Assess a healthy lab for a chaos run, given a snapshot of each of its clusters. Raises Failure."""
+    from analysis.assess.chaos import assessed_design
+
+    hosts, start = running_lab(snapshots[0])
+    nested = [running_lab(snapshot)[0] for snapshot in snapshots[1:]]
+    ignored = [key for key in snapshots[0].definition.omitted_keys if key != "[[assumption]]"]
+    return assessed_design(combine_labs(hosts, nested), start, ignored)
+
+
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
     """Return a running lab as a scenario holds it, given a snapshot of its hosts and one of each guest cluster.
 
@@ -124,11 +135,14 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
 
 def scenario_of(name: str, result: ChaosResult) -> Scenario:
     """Return the scenario that replays a chaos run."""
-    from runs.chaos.thresholds import SUSPENDED
+    from runs.chaos.thresholds import relaxed_values
 
     lab = lab_for_scenarios(result.start)
-    if not result.criteria.watch:  # no step can suspend the thresholds of a guest cluster
-        nested = (replace(cluster, properties=with_values(cluster.properties, SUSPENDED)) for cluster in lab.nested)
+    if not result.criteria.watch:  # no step can relax the thresholds of a guest cluster
+        nested = []
+        for cluster in lab.nested:
+            values = relaxed_values(cluster.properties, len(cluster.nodes))
+            nested.append(replace(cluster, properties=with_values(cluster.properties, values)))
         lab = replace(lab, nested=tuple(nested))
     why = f"Recorded by `hvc chaos`, whose verdict was: {result.verdict.headline}"
     interval_s = min((stats.interval_s for stats in result.verdict.timeline.clients.values()), default=1.0)

@@ -21,7 +21,7 @@ MAX_WORSE: Final = 3
 STEPS_BUILD_UP: Final = "Each change was assessed together with the ones before it. Any case that gets worse is named."
 
 
-def _state(result: CaseResult) -> str:
+def describe_state(result: CaseResult) -> str:
     """Describe the worst outcome of a case in a clause."""
     worst = result.worst
     if not worst.quorum:
@@ -39,7 +39,7 @@ def effects(step: AdviceStep) -> Iterator[tuple[bool, str]]:
     if step.fixed:
         yield True, f"Now survives {name_cases(step.fixed)}."
     if partly := [result for result in step.improved if not result.worst.survives]:
-        yield False, f"Improves {name_cases(partly)}: quorum is kept, but at worst {_state(worst_of(partly))}."
+        yield False, f"Improves {name_cases(partly)}: quorum is kept, but at worst {describe_state(worst_of(partly))}."
     if unknown := [result for result in step.improved if result.worst.survives]:
         yield False, f"Removes the known problem in {name_cases(unknown)}, but the verdict is still 'not assessed'."
     if step.faster:
@@ -51,10 +51,10 @@ def effects(step: AdviceStep) -> Iterator[tuple[bool, str]]:
 def _worsening(difference: Difference) -> str:
     before, after = difference
     if before.case != after.case:
-        return f"In the new case {after.case}, {_state(after)}."
-    if _state(before) == _state(after):
+        return f"In the new case {after.case}, {describe_state(after)}."
+    if describe_state(before) == describe_state(after):
         return f"In {after.case}, the VMs that are affected have a higher priority than before."
-    return f"In {after.case}, {_state(after)}; before this step, {_state(before)}."
+    return f"In {after.case}, {describe_state(after)}; before this step, {describe_state(before)}."
 
 
 def trade_offs(step: AdviceStep) -> list[str]:

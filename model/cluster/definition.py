@@ -425,6 +425,8 @@ class ClusterDefinition:
     """The VM, role or host that serves the real cluster's first file share witness. Only an assessment reads it."""
     omitted_keys: tuple[str, ...] = field(default=(), compare=False)
     """The other keys of the lab file that only an assessment reads, and whose values are not in this definition."""
+    accepted_failures: tuple[str, ...] = field(default=(), compare=False)
+    """The failures that the design need not survive. Only an assessment reads them."""
 
     @property
     def instance_id(self) -> str:

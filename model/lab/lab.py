@@ -253,6 +253,7 @@ class Lab:
     pool: LabPool | None = None
     assumptions: tuple[Assumption, ...] = ()
     unknowns: tuple[Assumption, ...] = ()
+    accepted_failures: tuple[str, ...] = ()
 
     @property
     def own_witness(self) -> FileWitnessKind | None:
@@ -378,6 +379,7 @@ class Lab:
             record=ClusterRecord(exists=not self.bare),
             witness_server=self.witness_server,
             omitted_keys=self._omitted_keys(),
+            accepted_failures=self.accepted_failures,
         )
 
     def _omitted_keys(self) -> tuple[str, ...]:

@@ -127,8 +127,9 @@ def cluster_document(lab: Lab) -> Document:
     changed = _changed(
         lab.properties, defaults(lab.properties.profile), *(field.name for field in fields(lab.properties))
     )
-    cluster = {"name": lab.name, "profile": lab.properties.profile, "preferred_site": lab.preferred_site}
+    cluster: Document = {"name": lab.name, "profile": lab.properties.profile, "preferred_site": lab.preferred_site}
     cluster["domain"] = "" if lab.domain == DEFAULT_DOMAIN else lab.domain
+    cluster["accepted_failures"] = list(lab.accepted_failures)
     witness = {
         "kind": to_toml(lab.file_witness),
         "lun": lab.witness_lun,

@@ -35,6 +35,7 @@ def read_real_cluster(top: Table, lab: Lab) -> Lab:
         pool=_read_pool(top),
         assumptions=tuple(_read_assumption(table, table.get("confirmed")) for table in top.tables("assumption")),
         unknowns=tuple(_read_assumption(table, False) for table in top.tables("unknown")),
+        accepted_failures=top.table("cluster").get("accepted_failures"),
     )
 
 

@@ -94,6 +94,14 @@ CLUSTER_KEYS: Final[Schema] = {
 }
 _HOST_CLUSTER_KEYS: Final[Schema] = {
     **CLUSTER_KEYS,
+    "accepted_failures": Key(
+        str,
+        (),
+        'The failures that the design need not survive, by the names that `hvc assess` prints, such as "path A". '
+        "`hvc assess --require` and `hvc chaos` then pass, and list them in their last line.",
+        many=True,
+        unique=True,
+    ),
     "bare": Key(
         bool,
         False,

@@ -25,6 +25,7 @@ TEMPLATE: Final = """\
 name = "{name}"           # up to 15 characters; labs with different names can run side by side
 profile = "ws2012r2"       # ws2008r2 ws2012 ws2012r2 ws2016 ws2019 ws2022 ws2025: sets behaviour and defaults
 timing = "lab"             # "windows": real timings; "lab": ten times faster, with connection-loss detection
+accepted_failures = ["path A"]  # the array has one path; `paths = 2` in [san] gives it a second
 # time_scale = 0.1         # multiplies every duration, 0.01 to 10; 1.0 is real time
 
 # Write cluster properties in snake case with a unit, or as in Windows: SameSubnetThreshold = 10.
@@ -93,6 +94,7 @@ def render_sized(name: str, file: str, *, nodes: int, vms: int, sites: int) -> s
 name = "{name}"
 profile = "ws2022"
 timing = "lab"             # "windows": real timings; "lab": ten times faster, with connection-loss detection
+accepted_failures = ["path A"]  # the array has one path; `paths = 2` in [san] gives it a second
 # memory_reserve_mb = 4096 # the memory that each host keeps for itself; 2048 by default
 """
     site_names = [f"Site-{number}" for number in range(1, sites + 1)] if sites > 1 else []

@@ -17,13 +17,15 @@ A lab is healthy when:
 - the catalog of every LUN can be used;
 - every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
-Evicted nodes, and groups that an operator took offline or paused, are ignored. So are a witness that was taken offline
+Paused and split guests are not healthy either, but a wait does not wait for them; see `reported_problems`.
+Evicted nodes, and groups that an operator took offline, are ignored. So are a witness that was taken offline
 and the VMs that await registration, which `redundancy.warnings` and `model.status.unregistered` name.
 Bare hosts are healthy if they could form a cluster.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -31,6 +33,7 @@ from typing import Final
 
 from model.cluster.creation import ALL_WIPED, HOSTS_DISAGREE, REBUILD_REMEDY
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ResourceState, ServiceState, VolumeState
+from model.formats.wording import listed
 from model.storage import space
 from model.storage.volume_resource import online_remedy
 
@@ -75,7 +78,7 @@ class LabState:
     `stopped`: the processes that are "dead", "frozen" or UNREACHABLE, with that state. `client_errors`: the groups
     that failed a client's request, with the error. `nested_problems`: one for each unhealthy guest cluster.
     `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
-    because the caller's own container has left their networks.
+    because the caller's own container has left their networks. `split_guests`: the VMs that are cut off from another.
     """
 
     cluster: ClusterView
@@ -85,13 +88,29 @@ class LabState:
     nested_problems: tuple[HealthProblem, ...] = ()
     disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
     out_of_reach: frozenset[str] = frozenset()
+    split_guests: tuple[str, ...] = ()
 
 
 def verdict(lab: LabState) -> Health:
     """Return DOWN without quorum, DEGRADED if there is any other problem, and HEALTHY otherwise."""
     if not lab.cluster.quorum:
         return Health.DOWN
-    return Health.DEGRADED if problems(lab) else Health.HEALTHY
+    return Health.DEGRADED if reported_problems(lab) else Health.HEALTHY
+
+
+def reported_problems(lab: LabState) -> list[HealthProblem]:
+    """Return the `problems`, and the guests that were paused or split on purpose.
+
+    Those serve no client or lack their peers, so the lab is not healthy. But no wait would end that.
+    """
+    found = problems(lab)
+    for group in lab.cluster.groups:
+        if group.desired_online and group.paused:
+            found.append(_lasts(group.name, "paused", f"resume it with `hvc guests resume {shlex.quote(group.name)}`"))
+    if lab.split_guests:
+        text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
+        found.append(HealthProblem("", text, needs_operator=True))
+    return found
 
 
 def problems(lab: LabState) -> list[HealthProblem]:

@@ -30,7 +30,9 @@ from orchestrator.recording.process_faults import process_faults
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
+from orchestrator.waiting import waiting_for
 from runs.chaos.attacks import Attack, possible_attacks
+from runs.chaos.design import AssessedDesign
 from runs.chaos.guest_attacks import guest_attacks
 from runs.chaos.plan import USUAL_SECONDS, ChaosPlan, play
 from runs.recording.recorder import RecorderOptions
@@ -38,6 +40,7 @@ from runs.recording.schedule import FaultSchedule
 from runs.recording.visible_faults import link_fault
 from runs.verdict.application import FAILS_OVER
 from runs.verdict.availability import ACCOUNTED
+from runs.verdict.design import MAINTENANCE, SURVIVES
 from runs.verdict.judge import RunVerdict
 from runs.verdict.writes import NO_LOSS
 
@@ -69,14 +72,21 @@ class ChaosResult:
 
 
 class ChaosRun:
-    """One run.
+    """One run. `assess` returns the design for a snapshot of each cluster. It may take long, and runs in a thread.
 
     Attributes:
         stop: Set it to end the faults early. The run still repairs them and gives its verdict.
         began: It is set once the clients are running.
     """
 
-    def __init__(self, driver: Driver, options: ChaosOptions, progress: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        driver: Driver,
+        options: ChaosOptions,
+        progress: Callable[[str], None],
+        assess: Callable[[Sequence[Snapshot]], AssessedDesign],
+    ) -> None:
+        self._assess = assess
         self.stop = asyncio.Event()
         self.began = asyncio.Event()
         self._driver = driver
@@ -111,6 +121,9 @@ class ChaosRun:
             raise Failure(
                 Exit.USAGE, "--client tests the application in VMs with an image, but the lab has none", remedy
             )
+        if options.covers_design:
+            with waiting_for("the lab to be assessed"):
+                options = replace(options, design=await asyncio.to_thread(self._assess, start))
         recorder = self._recorder(clusters, options.judged_criteria())
         schedule = FaultSchedule([snapshot.definition for snapshot in start], recorder.clock)
         healthy_s = await healthy_limit_s(clusters)
@@ -222,8 +235,15 @@ def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], sche
         omits.append("what the recorded lab's disks held, and what other programs did to them")
     if FAILS_OVER in unmet:
         omits.append("the check that another member takes over")
+    if SURVIVES in unmet:
+        omits.append("the comparison with `hvc assess`")
+    if MAINTENANCE in unmet:
+        omits.append("the check that drains and moves succeed")
+    # A scenario knows of no accepted weakness, and would fail for the design's flaws.
+    has_accepted = verdict.timeline.design is not None and bool(verdict.timeline.design.accepted)
     criteria = replace(
         run.criteria,
+        require_failover=run.criteria.require_failover and not has_accepted,
         time_scale=definition.properties.time_scale,
         images=tuple(sorted(definition.real_vms)),
         omits=tuple(omits),

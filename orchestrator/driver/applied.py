@@ -181,6 +181,7 @@ def _definition(initial: ClusterDefinition, lab: Lab, applied: Lab) -> ClusterDe
         witness_at_site="" if witness is None else witness.name,
         witness_server=described.witness_server,
         omitted_keys=described.omitted_keys,
+        accepted_failures=described.accepted_failures,
     )
 
 

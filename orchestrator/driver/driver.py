@@ -63,6 +63,7 @@ class Addresses:
     probe of each real VM that has one. `resolved` has the IP address for each host name that the nodes advertise but
     that only containers can resolve. `floating` has each floating address with the VM that clients reach there, if any;
     its published ports are in `ports`, under its IP address. So are, in `contested`, the VMs that all answer for it.
+    `unannounced` has the IP addresses that were taken over without a gratuitous ARP packet.
 
     These addresses work in this process. In a lab of containers, `published` has the address on the user's machine for
     each port of the switch that has one, and `switch_name` is the switch's host name if this process is in the project.
@@ -78,6 +79,7 @@ class Addresses:
     resolved: Mapping[str, str] = field(default_factory=dict)
     floating: Mapping[FloatingAddress, str | None] = field(default_factory=dict)
     contested: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unannounced: tuple[str, ...] = ()
     published: Mapping[int, Address] = field(default_factory=dict)
     switch_name: str = ""
 

@@ -148,6 +148,7 @@ class Local:
             ports=floating_ports(floating, found) | guest_ports(self.definition, found),
             floating=floating,
             contested=contested,
+            unannounced=recorded.unannounced,
             front_ends=front_ends.pids(self.directory),
             probes=stored.probes(self.directory, self.definition),
         )

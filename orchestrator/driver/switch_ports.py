@@ -95,14 +95,23 @@ class SwitchPorts:
         has_unknown = any(name not in fixed and name not in self._added for name in (*vms, *guests))
         floating: dict[FloatingAddress, str | None] = dict.fromkeys(record.floating_addresses)
         contested: dict[str, tuple[str, ...]] = {}
+        unannounced: tuple[str, ...] = ()
         if running and (has_unknown or floating):
             reply = await added_ports.query(host, DIRECTORY_PORT)
             self._added |= {vm: port for vm, _, port in reply.ports}
             floating.update(reply.floating)
             contested.update(reply.contested)
+            unannounced = reply.unannounced
         opened = {name: Address(host, port) for name, port in (self._added | fixed).items()}
         for vm in record.guest_nodes:  # their ports lead to a cluster service, not to a journal
             del opened[vm]
         clients = client_addresses(current, opened)
         ports = {**floating_ports(floating, opened), **clients.ports}
-        return replace(clients, ports=ports, floating=floating, contested=contested, probes=record.probes_of(current))
+        return replace(
+            clients,
+            ports=ports,
+            floating=floating,
+            contested=contested,
+            unannounced=unannounced,
+            probes=record.probes_of(current),
+        )

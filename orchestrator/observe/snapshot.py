@@ -141,8 +141,19 @@ class Snapshot(ClusterView):
         disconnected = {m.name: m.disconnected for m in self.members if m.disconnected and m.is_needed}
         array_replies = self.luns is not None
         out_of_reach = frozenset(m.name for m in self.members if m.is_out_of_reach)
+        split: set[str] = set()
+        for rule in self.link_faults:
+            for pair in rule.ends if rule.kind is LinkKind.GUESTS else ():
+                split.update(pair.split("|"))
         return health.LabState(
-            self, stopped, array_replies, self.client_errors, self.nested_problems, disconnected, out_of_reach
+            self,
+            stopped,
+            array_replies,
+            self.client_errors,
+            self.nested_problems,
+            disconnected,
+            out_of_reach,
+            tuple(sorted(split)),
         )
 
     def why_unserved(self, name: str) -> str:
@@ -153,8 +164,12 @@ class Snapshot(ClusterView):
         """Return whether the lab is healthy, degraded or down."""
         return health.verdict(self.lab_state())
 
+    def reported_problems(self) -> list[str]:
+        """Return the reasons for the `verdict`, which include those that only an operator ends."""
+        return [problem.text for problem in health.reported_problems(self.lab_state())]
+
     def unhealthy(self) -> list[str]:
-        """Return the reasons why the lab is not healthy; an empty list if it is."""
+        """Return the reasons why a wait for a healthy lab must go on; an empty list if there are none."""
         return [problem.text for problem in health.problems(self.lab_state())]
 
 

@@ -34,7 +34,8 @@ class ClusterEvidence(RecordedCluster):
         """The nodes that did not reply to the latest poll, and the wall time at which they stopped replying."""
         self._last_facts: dict[NodeId, int] = {}
         self._facts_from_us = 0
-        self._answering: dict[str, tuple[str, ...]] = {}
+        self._answering: dict[str, tuple[tuple[str, ...], bool]] = {}  # the latest record of each floating address
+        self._moved_addresses: set[str] = set()
         self._polling = asyncio.Lock()
 
     def skip_earlier(self) -> None:
@@ -70,9 +71,17 @@ class ClusterEvidence(RecordedCluster):
     def _record_floating_addresses(self, addresses: Addresses) -> None:
         for floating, holder in addresses.floating.items():
             vms = addresses.contested.get(floating.address) or ((holder,) if holder else ())
-            if vms != self._answering.get(floating.name):
-                self._answering[floating.name] = vms
-                self._history.add(rec.FloatingAddressObserved(floating.name, vms))
+            # Only a move that this run has seen is held against the guests.
+            was_seen = floating.name in self._answering
+            has_moved = was_seen and vms != self._answering[floating.name][0]
+            if has_moved:
+                self._moved_addresses.add(floating.name)
+            is_unannounced = (
+                bool(vms) and floating.name in self._moved_addresses and floating.address in addresses.unannounced
+            )
+            if (vms, is_unannounced) != self._answering.get(floating.name):
+                self._answering[floating.name] = (vms, is_unannounced)
+                self._history.add(rec.FloatingAddressObserved(floating.name, vms, is_unannounced))
 
     async def read_facts(self) -> None:
         """Record the facts that the nodes in the latest snapshot have added."""

@@ -101,12 +101,16 @@ class AddedVms:
         added_ports.save(self.file, replace(added_ports.load(self.file), ports=entries))
 
     def record_holders(
-        self, addresses: Sequence[FloatingAddress], holders: Mapping[str, str], contested: Mapping[str, tuple[str, ...]]
+        self,
+        addresses: Sequence[FloatingAddress],
+        holders: Mapping[str, str],
+        contested: Mapping[str, tuple[str, ...]],
+        unannounced: tuple[str, ...],
     ) -> None:
         """Record the floating addresses, if they have changed. `holders` has the VMs by address. Raises OSError."""
         recorded = added_ports.load(self.file)
         entries = tuple((floating, holders.get(floating.address)) for floating in addresses)
-        changed = replace(recorded, floating=entries, contested=tuple(contested.items()))
+        changed = replace(recorded, floating=entries, contested=tuple(contested.items()), unannounced=unannounced)
         if changed != recorded:
             added_ports.save(self.file, changed)
 
@@ -161,7 +165,7 @@ class Switch:
             found[vm.name] = await self._listen(vm.name, vm.host, vm.port)
         if (added := self._added) is not None:
             await self._open_fixed_ports(added)
-            self._record_holders({}, {})
+            self._record_holders({}, {}, ())
             if added.directory_port:
                 self._directory = await added_ports.serve(added.file, added.host, added.directory_port)
         return found
@@ -379,11 +383,13 @@ class Switch:
         for port in floating.publish:
             self._port_named(guest_port_name(floating.name, port.guest)).drop_all()
 
-    def _record_holders(self, holders: Mapping[str, str], contested: Mapping[str, tuple[str, ...]]) -> None:
+    def _record_holders(
+        self, holders: Mapping[str, str], contested: Mapping[str, tuple[str, ...]], unannounced: tuple[str, ...]
+    ) -> None:
         if self._added is None:
             return
         try:
-            self._added.record_holders(self._guest_config.floating, holders, contested)
+            self._added.record_holders(self._guest_config.floating, holders, contested, unannounced)
         except OSError as error:
             self._log.error("cannot record the floating addresses", error=str(error))
 

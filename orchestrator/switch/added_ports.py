@@ -29,6 +29,8 @@ class AddedPorts(Value):
     """Each floating address, with the VM whose guest has it now."""
     contested: tuple[tuple[str, tuple[str, ...]], ...] = ()
     """Each floating IP address that several guests keep answering for, with their VMs."""
+    unannounced: tuple[str, ...] = ()
+    """The floating IP addresses whose holders have taken them over without an announcement."""
 
 
 def load(file: Path) -> AddedPorts:

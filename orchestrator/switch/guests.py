@@ -123,11 +123,14 @@ class RealVmNetwork:
         return None if port is None else replace(attachment.owner, host=ports.LOOPBACK, port=port)
 
     async def watch_floating_addresses(
-        self, report: Callable[[dict[str, str], dict[str, tuple[str, ...]]], None]
+        self, report: Callable[[dict[str, str], dict[str, tuple[str, ...]], tuple[str, ...]], None]
     ) -> None:
-        """Keep asking who has each floating address. `report` gets `Segments.live_holders` and `contested`."""
+        """Keep asking who has each floating address.
+
+        `report` gets `Segments.live_holders`, `contested` and `unannounced`.
+        """
         while True:
-            report(self._segments.live_holders(), self._segments.contested())
+            report(self._segments.live_holders(), self._segments.contested(), self._segments.unannounced())
             self._segments.probe()
             await asyncio.sleep(PROBE_S)
 

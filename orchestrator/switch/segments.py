@@ -52,6 +52,8 @@ class _Floating:
     answering: dict[str, int] = field(default_factory=dict)
     """The guests that have claimed it lately, each with the probes since."""
     contested_probes: int = 0
+    silent_probes: int | None = None
+    """The probes since the holder took it from another guest, unless it has announced that."""
 
 
 class Segments:
@@ -116,12 +118,23 @@ class Segments:
                 found[address] = tuple(sorted(floating.answering))
         return found
 
+    def unannounced(self) -> tuple[str, ...]:
+        """Return the floating addresses that were taken over without an announcement, which real clients need."""
+        found = []
+        for address, floating in self._floating.items():
+            # A guest may answer a probe just before it announces the address.
+            if (floating.silent_probes or 0) >= MISSED_PROBES and address in self.live_holders():
+                found.append(address)
+        return tuple(found)
+
     def probe(self) -> None:
         """Ask who has each floating address, since a guest need not announce it. Call this at regular intervals."""
         for address, floating in self._floating.items():
             floating.missed += 1
             floating.answering = {vm: missed + 1 for vm, missed in floating.answering.items() if missed < MISSED_PROBES}
             floating.contested_probes = floating.contested_probes + 1 if len(floating.answering) > 1 else 0
+            if floating.silent_probes is not None:
+                floating.silent_probes += 1
             request = packets.who_has(address)
             for station in self._members(floating.definition.network):
                 station.to_guest(request, FROM_SWITCH)
@@ -149,10 +162,13 @@ class Segments:
         # A fenced guest may keep the address and still reply, so a reply does not take it from a live holder.
         is_free = floating.holder is None or floating.missed >= MISSED_PROBES
         if floating.holder is not sender and (claim.is_announcement or is_free):
+            floating.silent_probes = None if floating.holder is None else 0
             floating.holder = sender
             self._moved(floating.definition, sender.vm)
         if floating.holder is sender:
             floating.missed = 0
+            if claim.is_announcement:
+                floating.silent_probes = None
 
     def _answer(self, sender: Station, port: int, frame: bytes) -> None:
         if port == packets.DHCP_PORT:

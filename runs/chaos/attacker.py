@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
 from model.cluster.policy import Priority
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeStatus, ResourceState
 from model.errors import Failure
-from model.formats.wording import format_seconds
+from model.formats.wording import format_seconds, listed
+from model.operations.groups import MoveType
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import GuestFault, PauseGuests, ResumeGuests
+from model.scenario.faults import FaultImpact, GuestFault, PauseGuests, ResumeGuests
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
+from model.scenario.nested import targets_nested
 from model.status import health
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.failovers import FailoverEnding
-from runs.verdict.records import ClientKind, RecoveryEnded
+from runs.verdict.records import HOSTS, ClientKind, RecoveryEnded
+from runs.verdict.timeline import FAILBACK
 
 from .attacks import Attack, AttackRound, aimed_at_vms
 from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S
@@ -28,6 +31,10 @@ from .lab import ApplicationUnderTest, ChaosCluster
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
+ROUNDS_PER_RESET: Final = 5
+"""How many rounds may add to a group's count of failures, which `thresholds.RELAXED_FAILOVERS` limits."""
+FAILBACK_TYPES: Final[tuple[MoveType, ...]] = ("live", "shutdown")
+"""A VM that cannot migrate, as between different processors, can still boot on its first host."""
 
 
 @dataclass(slots=True)
@@ -46,6 +53,7 @@ class Attacker:
     `recovery_s` limits the wait for health after a repair. Setting `stop` shortens the current round, but never skips
     its repair. `is_unrecovered` is set if the lab has missed that limit. `hold_s` is how long a fault lasts; None lets
     that depend on its kind. The `application` is read after each round, and the run ends at its first problem.
+    `first_hosts` has the host of each running group at the start.
     """
 
     def __init__(
@@ -56,6 +64,7 @@ class Attacker:
         schedule: FaultSchedule,
         stop: StopRequest,
         *,
+        first_hosts: Mapping[str, str],
         recovery_s: float,
         hold_s: float | None = None,
         application: ApplicationUnderTest | None = None,
@@ -73,33 +82,95 @@ class Attacker:
         self._stop = stop
         self._recovery_s = recovery_s
         self._has_missed_failover = False
+        self._first_hosts = first_hosts
+        self._is_misplaced = False
+        self._reset_at: dict[str, int] = {}  # each group's fencing token when its failure counts were last reset
 
     @property
-    def _detection_s(self) -> float:
+    def detection_s(self) -> float:
         return max(cluster.definition.timing().detection for cluster in self._clusters) / US_PER_S
 
-    async def run(self, rounds: Iterable[AttackRound], until_s: float) -> None:
-        """Play rounds until a time on the run's clock, or until one goes wrong."""
-        for attack_round in rounds:
+    @property
+    def may_continue(self) -> bool:
+        """False once the run is stopped, or a round has gone wrong."""
+        has_failed = self.is_unrecovered or self._has_harmed_application or self._is_misplaced
+        return not (has_failed or self._stop.is_set() or self._timeline.errors)
+
+    async def run(self, rounds: Iterable[AttackRound], seconds: float, *, fails_back: bool = False) -> None:
+        """Play rounds for some time on the run's clock, or until one goes wrong.
+
+        With `fails_back`, each round begins with the groups on their first hosts.
+        """
+        until_s = self._clock.now_s() + seconds
+        for number, attack_round in enumerate(rounds):
             is_late = bool(self._timeline.faults) and self._clock.now_s() >= until_s
-            if not is_late:
-                await self._lead_in()
-            if is_late or self._stop.is_set() or self._has_harmed_application:
+            if is_late or self._has_missed_failover or not self.may_continue:
                 break
             try:
-                await self._play(attack_round)
+                if fails_back:
+                    await self.fail_back()
+                if number % ROUNDS_PER_RESET == ROUNDS_PER_RESET - 1:
+                    await self._reset_failure_counts()
+                await self.lead_in()
+                if self.may_continue:
+                    await self._play(attack_round)
             except Failure as error:
                 self._recorder.error(error.text)
-            has_failed = self.is_unrecovered or self._has_missed_failover or self._has_harmed_application
-            if self._timeline.errors or has_failed:
-                break
 
-    async def _lead_in(self) -> None:
+    async def _reset_failure_counts(self) -> None:
+        """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""
+        for number, cluster in enumerate(self._clusters):
+            for group in (await cluster.state()).cluster.groups:
+                has_restarted = self._reset_at.get(group.name, 1) != group.fencing_token
+                if has_restarted and group.desired_online and not group.paused:
+                    self._reset_at[group.name] = group.fencing_token
+                    await self.perform(number, Submit(op.Online(group.name, "group"), retry=True))
+
+    async def fail_back(self) -> None:
+        """Move the hosts' groups back to where the run found them. If that fails, no further fault follows."""
+        misplaced = await self._misplaced_groups()
+        if not misplaced or not self.may_continue:
+            return
+        text = f"moving {listed(list(misplaced))} back"
+        self._recorder.say(f"  {text}")
+        fault = self._recorder.begin_fault(FAILBACK, text, FaultImpact.LASTING)
+        for move_type in FAILBACK_TYPES:
+            before = math.inf
+            while 0 < len(misplaced) < before:  # one move may make room for another
+                before = len(misplaced)
+                for group, host in misplaced.items():
+                    await self.perform(HOSTS, Submit(op.Move(group, host, move_type, ignore_locked=True), retry=True))
+                misplaced = await self._misplaced_groups()
+        self._recorder.end_fault(fault)
+        await self.recover()
+        if misplaced:
+            self._is_misplaced = True
+            self._recorder.note(f"{listed(list(misplaced))} could not be moved back, so no further fault followed")
+
+    async def _misplaced_groups(self) -> dict[str, str]:
+        """Return the first host of each running group that is on another now."""
+        cluster = (await self._clusters[HOSTS].state()).cluster
+        misplaced = {}
+        for group in cluster.groups:
+            host = self._first_hosts.get(group.name, "")
+            if host and group.desired_online and cluster.node_name(group.owner) != host:
+                misplaced[group.name] = host
+        return misplaced
+
+    def cluster_of(self, action: Action) -> int:
+        """Return the number of the cluster whose nodes an action names."""
+        for number, cluster in enumerate(self._clusters):
+            if number != HOSTS and targets_nested(action, cluster.definition):
+                return number
+        return HOSTS
+
+    async def lead_in(self) -> None:
+        """Let the clients be served for a while before the next fault."""
         if self._application is None:
-            await self._pause(self._detection_s)
+            await self.pause(self.detection_s)
         else:
             self._application.resume()
-            await self._pause(max(self._detection_s, LEAD_IN_S))
+            await self.pause(max(self.detection_s, LEAD_IN_S))
             # A slow application must have a write at risk too. One that has stopped serving gets no further fault.
             if not self._stop.is_set() and not await self._application.until_acknowledged():
                 self._has_harmed_application = True
@@ -108,8 +179,8 @@ class Attacker:
     def _length_s(self, attack: Attack, attack_round: AttackRound) -> float:
         is_on_guests = isinstance(attack.action, GuestFault)
         if attack.repair is None:
-            return 0.0 if is_on_guests and self._application is not None else self._detection_s
-        return self._hold_s or (DEFAULT_HOLD_S if is_on_guests else attack_round.pause * self._detection_s)
+            return 0.0 if is_on_guests and self._application is not None else self.detection_s
+        return self._hold_s or (DEFAULT_HOLD_S if is_on_guests else attack_round.pause * self.detection_s)
 
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
@@ -122,12 +193,11 @@ class Attacker:
             for attack in attacks:
                 active.append(await self._begin(attack, survivable=survivable))  # first, because it may fail halfway
                 await self._inject(active[-1])
-                await self._pause(self._length_s(attack, attack_round))
+                await self.pause(self._length_s(attack, attack_round))
                 if self._stop.is_set():
                     break
             if not attack_round.brief:
-                self._has_missed_failover = not await self._recorder.until_failed_over(self._stop)
-                self._schedule_failovers()
+                await self.until_failed_over()
         except Failure as error:
             if not active:
                 raise
@@ -142,9 +212,22 @@ class Attacker:
             if self._has_harmed_application:
                 self._recorder.say("  the application has a problem, so no further fault follows")
                 return
-        await self._recover()
-        if not self.is_unrecovered:
-            downtime_s = self._timeline.downtime_s(self._timeline.faults[active[0].fault])
+        await self.recover(active[0].fault)
+
+    async def until_failed_over(self) -> bool:
+        """Wait for the failovers that are owed, and return False if one is overdue."""
+        self._has_missed_failover = not await self._recorder.until_failed_over(self._stop)
+        self._schedule_failovers()
+        return not self._has_missed_failover
+
+    async def recover(self, fault: int | None = None, *, as_operator: bool = False) -> None:
+        """Wait for a healthy lab, and show the downtime of the fault with this number.
+
+        With `as_operator`, start the groups that the cluster has given up on, and end any quarantine.
+        """
+        await self._until_healthy(as_operator=as_operator)
+        if fault is not None and not self.is_unrecovered:
+            downtime_s = self._timeline.downtime_s(self._timeline.faults[fault])
             gap = f"the longest gap was {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
             self._recorder.say(f"  healthy; {gap}")
 
@@ -175,14 +258,14 @@ class Attacker:
         await application.leader()  # so that the history says which member led when the fault began
         return tuple(vm for vm in vms if vm in application.members)
 
-    async def _perform(self, cluster: int, action: Action, step: Action) -> str:
-        """Perform an action, and record it as `step`. Return why it did not take effect, or "". Raises Failure."""
-        self._schedule.action(step)
+    async def perform(self, cluster: int, action: Action, step: Action | None = None) -> str:
+        """Perform an action, and record it or `step`. Return why it did not take effect, or "". Raises Failure."""
+        self._schedule.action(step or action)
         return await self._clusters[cluster].perform(action)
 
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
-        active.no_effect = await self._perform(attack.cluster, active.action, attack.action)
+        active.no_effect = await self.perform(attack.cluster, active.action, attack.action)
         for warning in self._clusters[attack.cluster].not_emulated(attack.action):
             self._recorder.note(warning)
         if active.no_effect:
@@ -201,7 +284,7 @@ class Attacker:
             repair = active.action.repair()  # a VM that an operator has paused stays paused
             step = ResumeGuests((ALL,))  # in a replay, the leader may have changed by then
         try:
-            was_over = bool(await self._perform(attack.cluster, repair, step))
+            was_over = bool(await self.perform(attack.cluster, repair, step))
         except Failure as error:
             self._recorder.error(f"{attack} could not be repaired: {error.text}")
             return
@@ -209,7 +292,8 @@ class Attacker:
             self._recorder.error(f"something else has ended {attack} before its repair, such as another operator")
         self._recorder.end_fault(active.fault, active.no_effect)
 
-    async def _pause(self, seconds: float) -> None:
+    async def pause(self, seconds: float) -> None:
+        """Wait, unless the run is stopped, and make a replay wait as long."""
         began_s = self._clock.now_s()
         ticks = math.ceil(seconds / POLL_S)
         for _ in range(ticks):
@@ -225,7 +309,7 @@ class Attacker:
             names = tuple(dict.fromkeys(owed.client for owed in awaited))
             self._schedule.expect(max(owed.allowed_s for owed in awaited), served=names)
 
-    async def _recover(self) -> None:
+    async def _until_healthy(self, *, as_operator: bool) -> None:
         """Wait until the lab is healthy and every client is served, and record the result."""
         self._schedule_recovery()
         began_s = self._clock.now_s()
@@ -237,6 +321,8 @@ class Attacker:
                 problems += [problem.text for problem in health.problems(state)]
                 await self._retry_witness(cluster, state)
                 problems += await self._start_manual_groups(cluster, state)
+                if as_operator:
+                    await self._readmit(cluster, state)
             if not problems:
                 left_s = began_s + self._recovery_s - self._clock.now_s()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
@@ -255,25 +341,44 @@ class Attacker:
         for group in state.cluster.groups:
             was_running = self._recorder.group(group.name) is not None
             if was_running and group.policy.priority is Priority.NO_AUTO_START and not group.desired_online:
-                await _bring_online(cluster, op.Online(group.name, "group"))
+                await _try_once(cluster, op.Online(group.name, "group"))
                 problems.append(f"{group.name} is offline")
         return problems
+
+    async def _readmit(self, cluster: ChaosCluster, state: health.LabState) -> None:
+        view = state.cluster
+        if view.best is None or not view.quorum:
+            return
+        operations: list[op.Operation] = []
+        operations += [op.ClearQuarantine(node.name) for node in view.nodes if node.status is NodeStatus.QUARANTINED]
+        failed_volumes = [volume for volume in view.best.volumes if volume.resource is ResourceState.FAILED]
+        operations += [op.OnlineVolume(volume.name) for volume in failed_volumes]
+        for group in view.groups:
+            if group.state is not GroupState.FAILED:
+                continue
+            host = self._first_hosts.get(group.name, "")
+            if host not in ("", view.node_name(group.owner)):  # it may be unable to start where it has failed
+                operations += [op.Offline(group.name, "group"), op.Move(group.name, host, ignore_locked=True)]
+            operations.append(op.Online(group.name, "group"))
+        for operation in operations:
+            self._schedule.action(Submit(operation, retry=True))
+            await _try_once(cluster, operation)
 
     async def _retry_witness(self, cluster: ChaosCluster, state: health.LabState) -> None:
         """Bring a failed file witness online, as an operator would. The cluster itself waits for 15 minutes."""
         witness = state.cluster.definition.file_witness
         if witness is not None and health.NO_WITNESS_VOTE in health.problems(state):
-            await _bring_online(cluster, op.Online(witness.resource_name))
+            await _try_once(cluster, op.Online(witness.resource_name))
             self._recorder.note("this run brought the witness online without waiting for WitnessRestartInterval")
 
     def _schedule_recovery(self) -> None:
         """Record the retry of the witness whether or not it is needed now, because a replay may need it."""
         if (witness := self._clusters[0].definition.file_witness) is not None:
-            self._schedule.wait(self._detection_s)
+            self._schedule.wait(self.detection_s)
             self._schedule.action(Submit(op.Online(witness.resource_name), retry=True))
         self._schedule.expect(self._recovery_s, healthy=True)
 
 
-async def _bring_online(cluster: ChaosCluster, operation: op.Online) -> None:
+async def _try_once(cluster: ChaosCluster, operation: op.Operation) -> None:
     with contextlib.suppress(Failure):  # no node leads yet, and the next poll tries again
         await cluster.perform(Submit(operation))

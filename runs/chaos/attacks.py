@@ -9,19 +9,23 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
+from model.cluster.move_types import leaving_by
 from model.cluster.policy import RestartAction
+from model.cluster.vocabulary import MoveKind
 from model.errors import Exit, Failure, find
+from model.operations.groups import MoveType
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.fault_domains import domains
 from model.scenario.faults import (
     FAULTS,
     CutLinks,
     Fault,
+    FaultImpact,
     FaultLoss,
     GuestFault,
     PauseGuests,
@@ -36,7 +40,7 @@ from runs.recording.conditions import ends_quorum
 
 KINDS: Final = {
     "drain": "drain a node, and resume it with failback",
-    "move": "move a VM or role, by live migration if possible",
+    "move": "move a VM or role, as a drain would",
 }
 """What each category of fault or maintenance operation does."""
 for _kind in FAULTS.values():
@@ -46,6 +50,13 @@ AIMED_SHARE: Final = 0.8
 """The share of single faults that follow the VMs. Otherwise most would hit the hosts that earlier faults emptied."""
 BRIEF_SHARE: Final = 0.25
 """The share of rounds whose faults are repaired before or during the failover."""
+_MOVE_TYPES: Final[dict[MoveKind, MoveType]] = {
+    MoveKind.LIVE: "live",
+    MoveKind.QUICK: "quick",
+    MoveKind.SHUTDOWN: "shutdown",
+    MoveKind.SHUTDOWN_FORCE: "shutdown-force",
+    MoveKind.TURN_OFF: "turn-off",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,10 +84,7 @@ class Attack:
 
     @property
     def repair(self) -> Action | None:
-        """The step that undoes it, if it needs one. A drained node gets its VMs back."""
-        if self.action.kind is op.Pause:
-            return Submit(op.Resume(self.target, "immediate"), retry=True)
-        return self.action.repair()
+        return repair_of(self.action)
 
     def is_like(self, other: Attack) -> bool:
         """Return True if two attacks differ only in their targets."""
@@ -90,6 +98,13 @@ class Attack:
 
     def __str__(self) -> str:
         return describe_action(self.action) if isinstance(self.action, Fault) else f"{self.kind} {self.target}"
+
+
+def repair_of(action: Action) -> Action | None:
+    """Return the step that undoes an action, if it needs one. A drained node gets its VMs back."""
+    if isinstance(action, Submit) and isinstance(action.operation, op.Pause):
+        return Submit(op.Resume(action.operation.name, "immediate"), retry=True)
+    return action.repair()
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,14 +163,31 @@ def _risk(cluster: ClusterView, loss: FaultLoss) -> str:
     return NO_MAJORITY if loses_votes and ends_quorum(cluster, loss.nodes, with_witness=loss.witness) else ""
 
 
+def has_migration_network(cluster: ClusterView) -> bool:
+    """Return False if no network allows live migration. A drain then saves each VM instead."""
+    return bool(cluster.definition.settings.network_order().migration)
+
+
 def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
     names = member_names(cluster.definition)
     if len(names) < 2:
         return []
+    kinds = {}  # a VM moves as a drain would move it, since the design need allow no other way
+    for group in cluster.groups:
+        if group.desired_online and group.clustered:
+            kind = leaving_by(group.policy, cluster.properties)
+            kinds[group.name] = MoveKind.QUICK if kind is MoveKind.LIVE and not has_migration_network(cluster) else kind
     operations: list[op.Operation] = [op.Pause(name, drain=True) for name in names]
-    operations += [op.Move(group.name) for group in cluster.groups if group.desired_online and group.clustered]
-    requests = [Submit(operation, retry=True) for operation in operations]
-    return [Attack(request, request.takes_away(cluster.definition), cluster=number) for request in requests]
+    operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items()]
+    attacks = []
+    for operation in operations:
+        request = Submit(operation, retry=True)
+        loss = request.takes_away(cluster.definition)
+        moved = [kinds[operation.vm]] if isinstance(operation, op.Move) else kinds.values()
+        if MoveKind.QUICK in moved:  # saving a VM takes as long as its memory needs
+            loss = replace(loss, impact=FaultImpact.LASTING)
+        attacks.append(Attack(request, loss, cluster=number))
+    return attacks
 
 
 def _spelled(kind: str) -> str:
@@ -186,19 +218,25 @@ def select(attacks: Sequence[Attack], *, kinds: Sequence[str], targets: Sequence
     return [attack for attack in matching if risky or not attack.risk]
 
 
-def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRound:
-    """Return the kill of the host with VMs that is hardest to replace. Every design must survive it, risky or not."""
+def hardest_host(hosts: Collection[str], cluster: ClusterView) -> str:
+    """Return the one of these hosts that has VMs, and is hardest to replace."""
     stranded = {found.group for found in cluster.stranded}
     memory_mb = {role.name: role.vm.memory_mb for role in cluster.definition.groups}
     nodes = {node.name: node for node in cluster.definition.nodes}
 
-    def difficulty(kill: Attack) -> tuple[bool, bool, int, int]:
-        node = nodes[kill.target]
+    def difficulty(host: str) -> tuple[bool, bool, int, int]:
+        node = nodes[host]
         groups = [group for group in cluster.groups if group.owner == node.id and group.desired_online]
         has_stranded = any(group.name in stranded or not group.clustered for group in groups)
         return bool(groups), has_stranded, node.memory_mb, sum(memory_mb[group.name] for group in groups)
 
-    kill = max((attack for attack in attacks if attack.kind == "kill"), key=difficulty)
+    return max(hosts, key=difficulty)
+
+
+def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRound:
+    """Return the kill of the `hardest_host`, risky or not, for a run that is to kill hosts."""
+    kills = {attack.target: attack for attack in attacks if attack.kind == "kill"}
+    kill = kills[hardest_host(kills, cluster)]
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
@@ -209,7 +247,7 @@ def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Itera
     # An operation or a crash needs a working cluster, so only faults with a repair follow another attack.
     lasting = [attack for attack in attacks if isinstance(attack.repair, Fault) and attack.cluster == 0]
     lasting = [attack for attack in lasting if not isinstance(attack.action, PauseGuests)]
-    for cycle in itertools.count():
+    for cycle in itertools.count() if kinds else ():
         order = rng.sample(kinds, len(kinds))
         if cycle == 0:  # only a thawed host tests fencing, and `opening_round` has a kill
             order.sort(key=lambda kind: (kind != "freeze", kind == "kill"))

@@ -4,27 +4,31 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 from model.formats.counts import count
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
-from model.scenario.faults import KillApplications
+from model.scenario.faults import FaultImpact, KillApplications
 from model.scenario.guest_aims import ALL, LEADER
+from model.status.cluster_view import ClusterView
 from model.values import replace
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
-from runs.verdict.records import FaultsPlanned
+from runs.verdict.records import DesignAssessed, FaultsChosen, FaultsPlanned
 
 from . import thresholds
 from .attacker import Attacker
-from .attacks import Attack, AttackRound, draw_rounds, opening_round, select
+from .attacks import Attack, AttackRound, draw_rounds, hardest_host, has_migration_network, opening_round, select
+from .design import AssessedDesign, AssessedFailure
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
 from .lab import ApplicationUnderTest, ChaosCluster
+from .opening import Opening
 
 USUAL_SECONDS: Final = 120.0
+KNOWN_WEAKNESS: Final = "`hvc assess` finds a weakness there"
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,15 +46,27 @@ class ChaosPlan:
     risky: bool = False
     overlap: int = 1
     hold_s: float | None = None
+    design: AssessedDesign | None = field(default=None, kw_only=True)
+    """The assessment of the lab, which a run needs if it `covers_design`."""
+
+    @property
+    def covers_design(self) -> bool:
+        """True unless the options choose the faults."""
+        return not (self.kinds or self.targets or self.criteria.client or self.criteria.watch)
 
     def judged_criteria(self) -> Criteria:
         """Return the criteria of the verdict. A run that may kill any host opens with that, and needs a failover."""
+        if self.design is not None:  # the lab file may accept the loss of every host that has a VM
+            return replace(self.criteria, require_failover=bool(self.design.hosts))
         kinds = self.kinds or (GUEST_KINDS if self.criteria.client else ())
         require_failover = not self.targets and (not kinds or "kill" in map(str.lower, kinds))
         return replace(self.criteria, require_failover=require_failover)
 
     def select(self, possible: Sequence[Attack], *, risky: bool) -> list[Attack]:
         """Return the attacks that the options choose. Raises Failure as `attacks.select` does."""
+        if self.design is not None:
+            spared = self.design.spared_targets
+            possible = [_with_known_risk(attack, spared) for attack in possible]
         if self.criteria.client and not self.kinds:
             possible = [attack for attack in possible if attack.kind in GUEST_KINDS]
         guests = {attack.target for attack in possible if attack.kind in GUEST_KINDS}
@@ -58,6 +74,12 @@ class ChaosPlan:
         if len(guests) == 1:  # a single guest has no attacks for the aims, since they would all be the same
             targets = tuple(min(guests) if target in (ALL, LEADER) else target for target in targets)
         return select(possible, kinds=self.kinds, targets=targets, risky=risky)
+
+
+def _with_known_risk(attack: Attack, spared: Collection[str]) -> Attack:
+    """Return an attack as risky if it can do harm, and its target is that of a weakness."""
+    is_harmless = attack.loss.impact is FaultImpact.NONE and not attack.loss.witness
+    return attack if is_harmless or attack.target not in spared else replace(attack, risk=KNOWN_WEAKNESS)
 
 
 async def play(
@@ -78,22 +100,61 @@ async def play(
     attacks = plan.select(possible, risky=plan.risky)
     matching = plan.select(possible, risky=True)
     hosts = (await clusters[0].state()).cluster
-    opening = [opening_round(matching, hosts)] if plan.judged_criteria().require_failover else []
-    covering = _covering_set(plan, attacks, recorder)
-    if covering:
-        recorder.history.add(FaultsPlanned(len(opening) + len(covering), at_s=recorder.clock.now_s()))
-    rounds, seconds = _rounds(plan, attacks, covering)
+    design = plan.design
+    first_hosts = {group.name: hosts.node_name(group.owner) for group in hosts.groups if group.desired_online}
     attacker = Attacker(
-        clusters, attacks, recorder, schedule, stop, recovery_s=recovery_s, hold_s=plan.hold_s, application=application
+        clusters,
+        attacks,
+        recorder,
+        schedule,
+        stop,
+        first_hosts=first_hosts,
+        recovery_s=recovery_s,
+        hold_s=plan.hold_s,
+        application=application,
     )
-    async with thresholds.suspended(clusters, recorder, schedule):
-        await attacker.run(itertools.chain(opening, rounds), recorder.timeline.begin_s + seconds)
+    first_kill: list[AttackRound] = []
+    if design is not None:
+        opening = Opening(clusters[0], attacker, recorder, schedule, stop)
+        await opening.run(_opening_failures(design, hosts, recorder))
+        if opening.has_confirmed:
+            recorder.note("no random fault followed, because the design has already failed")
+            return not attacker.is_unrecovered
+    else:
+        recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
+        if plan.judged_criteria().require_failover:
+            first_kill.append(opening_round(matching, hosts))
+    covering = [] if design is not None else _covering_set(plan, attacks, recorder)
+    if covering:
+        recorder.history.add(FaultsPlanned(len(first_kill) + len(covering), at_s=recorder.clock.now_s()))
+    rounds, seconds = _rounds(plan, attacks, covering)
+    if attacker.may_continue:
+        async with thresholds.relaxed(clusters, recorder, schedule):
+            fails_back = design is not None and design.needs_placement
+            await attacker.run(itertools.chain(first_kill, rounds), seconds, fails_back=fails_back)
+    if not has_migration_network(hosts):
+        recorder.note("no network allows live migration, so drains and moves save each VM")
     tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
     if untried := {attack.kind for attack in possible} - tried:
         recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")
     if left_out := [str(attack) for attack in matching if attack not in attacks]:
         recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
     return not attacker.is_unrecovered
+
+
+def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Recorder) -> list[AssessedFailure]:
+    """Return and record the failures that a default run opens with: the weaknesses, and then the hardest host."""
+    failures = list(design.weaknesses)
+    if failures:
+        recorder.say(f"`hvc assess` finds {count(len(failures), 'weakness', 'weaknesses')}, which the run tries first")
+    if design.hosts:
+        failures.append(design.hosts[hardest_host(design.hosts, hosts)])
+    names = tuple(failure.name for failure in failures)
+    accepted = tuple(failure.name for failure in design.accepted)
+    recorder.history.add(DesignAssessed(names, accepted, design.unknown, at_s=recorder.clock.now_s()))
+    for note in design.notes:
+        recorder.note(note)
+    return failures
 
 
 def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:

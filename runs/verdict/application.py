@@ -21,6 +21,7 @@ AGREES: Final = "application: its members agree"
 SERVES: Final = "application: it serves again"
 FAILS_OVER: Final = "application: its leadership moves"
 ONE_HOLDER: Final = "application: one guest answers for a floating address"
+ANNOUNCED: Final = "application: a floating address is announced when it moves"
 MAX_LEADERS_NAMED: Final = 6
 RAISE_HOLD: Final = "raise --hold above the application's failover time"
 
@@ -84,6 +85,9 @@ def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> Ch
     if last is None or not last.is_complete or last.read.since_s < timeline.last_change_s:
         remedy = "see `hvc status` and the guests' consoles"
         return CheckResult(KEEPS_WRITES, INCONCLUSIVE, "its data was not read after the last fault", remedy)
+    if lacking := next((finding.lacking for finding in application.findings if finding.lacking), None):
+        text = f"the members disagree, so the writes that {listed(list(lacking))} did not show may be lost"
+        return CheckResult(KEEPS_WRITES, INCONCLUSIVE, text, "find out why they disagree, and run again")
     return CheckResult(KEEPS_WRITES, PASSED, f"read back {writes} from {listed(list(last.read.values))}")
 
 
@@ -136,15 +140,14 @@ def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -
         text = "no other member took over from a leader that was paused or separated, so no failover was shown"
         return CheckResult(FAILS_OVER, INCONCLUSIVE, text, RAISE_HOLD)
     leaders = application.successive_leaders
-    # Members that only ever lead side by side show no failover.
-    if faults or application.has_lost_a_leader:
+    if faults:
         named = ", ".join(leaders[:MAX_LEADERS_NAMED]) + (", ..." if len(leaders) > MAX_LEADERS_NAMED else "")
         text = f"it had {count(len(leaders), 'leader')} in turn, according to {source}: {named}"
         if together := next((seen.leaders for seen in application.leaders if len(seen.leaders) > 1), None):
             text += f"; for a time, {listed(together)} led at once"
         return CheckResult(FAILS_OVER, PASSED, text)
-    text = f"it never moved from {leaders[0]}" if leaders else "no member has led"
-    return CheckResult(FAILS_OVER, NOT_CHECKED, f"{text}, and no lasting fault has aimed at the leader")
+    text = f"no lasting fault has aimed at the leader ({listed(list(dict.fromkeys(leaders)) or ['none'])})"
+    return CheckResult(FAILS_OVER, NOT_CHECKED, text, "pause the leader, or split it from the others")
 
 
 def _check_without_known_leader(application: ApplicationTimeline, attacked: set[str], spared: set[str]) -> CheckResult:
@@ -181,3 +184,17 @@ def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
             text = f"{listed(seen.vms)} kept answering for {seen.name} at {at} UTC ({faults})"
             return CheckResult(ONE_HOLDER, FAILED, text, period=period)
     return CheckResult(ONE_HOLDER, PASSED, listed(list(dict.fromkeys(seen.name for seen in timeline.floating))))
+
+
+def check_announcements(timeline: RunTimeline) -> CheckResult:
+    """Pass if each guest that took over a floating address has announced that."""
+    for seen in timeline.floating:
+        if seen.is_unannounced:
+            period = Gap(seen.at_s, seen.at_s + 1)
+            text = (
+                f"{listed(seen.vms)} had {seen.name} at {timeline.time_of_day(seen.at_s)} UTC without a gratuitous "
+                "ARP packet; the lab's switch follows it, but real clients keep sending to the earlier holder"
+            )
+            remedy = "make the guest announce the address; in keepalived, set `vrrp_higher_prio_send_advert`"
+            return CheckResult(ANNOUNCED, FAILED, text, remedy, period=period)
+    return CheckResult(ANNOUNCED, PASSED, "no guest took one over in silence")

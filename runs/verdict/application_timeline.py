@@ -23,7 +23,7 @@ class ReadFinding:
     """What a read shows.
 
     Attributes:
-        lost: The acknowledged values that no endpoint has.
+        lost: The acknowledged values that the serving leader lacks or, if that is unknown, that no endpoint has.
         lacking: For each endpoint, how many values it lacks that another one has.
         invented: The values that were never sent.
         is_complete: Whether enough endpoints have answered.
@@ -90,13 +90,20 @@ class ApplicationTimeline:
         """Compare a read with the writes so far."""
         stored = {endpoint: set(values) for endpoint, values in read.values.items()}
         anywhere = set[int]().union(*stored.values())
+        # A deposed leader may still show values that the cluster has given up.
+        served = stored.get(self._serving_leader(), anywhere)
         return ReadFinding(
             read,
-            lost=tuple(sorted(self.acknowledged - anywhere)) if stored else (),
+            lost=tuple(sorted(self.acknowledged - served)) if stored else (),
             lacking={endpoint: len(anywhere - values) for endpoint, values in stored.items() if values != anywhere},
             invented=tuple(sorted(anywhere - self.writes.keys())),
             is_complete=self._has_enough_readers(stored.keys()),
         )
+
+    def _serving_leader(self) -> str:
+        """Return the member that has last begun to lead, if it still leads, or else ""."""
+        newest = self.successive_leaders[-1:]
+        return newest[0] if newest and newest[0] in self.leaders_at(math.inf) else ""
 
     def _has_enough_readers(self, answered: Collection[str]) -> bool:
         readers = self.began.readers
@@ -134,16 +141,6 @@ class ApplicationTimeline:
             if finding.is_complete:
                 found.update(finding.lost)
         return found
-
-    @property
-    def has_lost_a_leader(self) -> bool:
-        """Whether members have led without one that had led before."""
-        have_led: set[str] = set()
-        for seen in self.leaders:
-            if seen.leaders and not have_led.issubset(seen.leaders):
-                return True
-            have_led.update(seen.leaders)
-        return False
 
     @property
     def successive_leaders(self) -> list[str]:

@@ -5,6 +5,7 @@ A missed time limit is inconclusive if this machine's load can explain it.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
@@ -17,6 +18,7 @@ from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
 from model.values import replace
 
+from .application_timeline import APPLICATION
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
@@ -84,7 +86,12 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if criteria.watch:  # a host that is shut down migrates its VMs, which can happen between two observations
         owed = [failover for failover in owed if not _was_seamless(timeline, failover)]
     problems = [problem for failover in owed if (problem := _failover_problem(timeline, failover))]
-    if criteria.require_failover and not any(problem.outcome is FAILED for problem in problems):
+    # An assessment takes the place of these flaws, and knows which of them the lab file accepts.
+    if (
+        criteria.require_failover
+        and timeline.design is None
+        and not any(problem.outcome is FAILED for problem in problems)
+    ):
         problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in _design_flaws(timeline)]
     if problems:
         return worst_of(problems)
@@ -111,6 +118,14 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if criteria.client:
         remedy = "add --kind kill, or run without --client"
     return CheckResult(FAILS_OVER, outcome, text, remedy)
+
+
+def unjudged_problems(timeline: RunTimeline) -> Iterator[CheckResult]:
+    """Yield what the checks of failovers and outages would fail, for a scenario that leaves that to its steps."""
+    for check in (check_failovers(timeline, Criteria()), check_outages(timeline, Criteria())):
+        if check.outcome in (FAILED, INCONCLUSIVE):
+            text = f"the scenario's own expectations or times replace this check, which found that {check.text}"
+            yield CheckResult(check.name, NOT_CHECKED, text, "add a `[verdict]` table to judge that too")
 
 
 def _waivers(timeline: RunTimeline) -> str:
@@ -225,8 +240,15 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         return worst_of(problems)
     if not timeline.clients:
         return CheckResult(ACCOUNTED, NOT_CHECKED, "no VM or role has a client")
+    # The report's table has the whole gaps, and also those of the application.
+    without_cause = [(client, gap) for client, gap in timeline.gaps() if not timeline.causes(client, gap)]
+    longest_s = max([longest_s, *(gap.seconds for client, gap in without_cause if client != APPLICATION)])
     found = f"the longest gap of unknown cause was {format_seconds(longest_s)}" if longest_s else "no gap lacks a fault"
-    return CheckResult(ACCOUNTED, PASSED, f"{found}; the limit for those is {limit_s:g} s")
+    text = f"{found}; the limit for those is {limit_s:g} s"
+    if own_s := [gap.seconds for client, gap in without_cause if client == APPLICATION]:
+        found = f"the longest gap of a VM with an unknown cause was {format_seconds(longest_s)}"
+        text = f"{found}; this check does not judge the application's, which was {format_seconds(max(own_s))}"
+    return CheckResult(ACCOUNTED, PASSED, text)
 
 
 def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap]:

@@ -11,7 +11,7 @@ from model.formats.counts import count
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
 
-from . import application, availability, conduct
+from . import application, availability, conduct, design
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import NOTICE_S, Gap
 from .records import FactLogged, HistoryRecord
@@ -65,7 +65,9 @@ class RunVerdict:
         extent = f"{count(len(timeline.root_faults()), 'fault')} in {format_seconds(round(timeline.seconds))}"
         line = f"{_HEADINGS[self.outcome]}: {extent} ({timeline.began.source}{', interrupted' * self.interrupted})"
         unchecked = [check.name for check in self.checks if check.outcome is NOT_CHECKED]
-        return f"{line}; not checked: {', '.join(unchecked)}" if unchecked and self.outcome is PASSED else line
+        if unchecked and self.outcome is PASSED:
+            line += f"; not checked: {', '.join(unchecked)}"
+        return line + design.coverage_remark(timeline)
 
     @property
     def busy_warning(self) -> str:
@@ -106,15 +108,22 @@ def _guest_checks(timeline: RunTimeline) -> Iterator[CheckResult]:
         yield from application.check_application(timeline, timeline.application)
     if timeline.floating:
         yield application.check_floating_addresses(timeline)
+        yield application.check_announcements(timeline)
 
 
 def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
     criteria = timeline.began.criteria
+    if timeline.design is not None:
+        yield design.check_design(timeline, timeline.design)
     if criteria is not None:
         timed = [availability.check_failovers(timeline, criteria), availability.check_outages(timeline, criteria)]
         if criteria.max_downtime_s is not None:
             timed.append(availability.check_downtime(timeline, criteria.max_downtime_s))
         yield from (availability.unless_cut_off(timeline, check) for check in timed)
+    elif timeline.steps is not None:
+        yield from availability.unjudged_problems(timeline)
+    if (maintenance := design.check_maintenance(timeline)) is not None:
+        yield maintenance
     if timeline.steps is not None:
         yield conduct.check_steps(timeline.steps)
     if timeline.recoveries:

@@ -249,10 +249,15 @@ class LeadersObserved(_Record):
 
 
 class FloatingAddressObserved(_Record):
-    """A change in the VMs that keep answering for a floating address. There is one, or none, unless it is contested."""
+    """A change in the VMs that keep answering for a floating address. There is one, or none, unless it is contested.
+
+    Attributes:
+        is_unannounced: The holder has taken the address from another guest, and has not announced that.
+    """
 
     name: str
     vms: tuple[str, ...]
+    is_unannounced: bool = False
 
 
 class ConsoleRead(_Record):
@@ -288,6 +293,51 @@ class FaultsPlanned(_Record):
     """The run is to inject a covering set, so that it has this many `faults` in all."""
 
     faults: int
+
+
+class DesignAssessed(_Record):
+    """A default chaos run has assessed the lab, and is to open with these `failures`.
+
+    Attributes:
+        accepted: The weaknesses that the lab file accepts. They are not injected.
+        unknown: Why the running lab may differ from the design in its file.
+    """
+
+    failures: tuple[str, ...]
+    accepted: tuple[str, ...] = ()
+    unknown: str = ""
+
+
+class FaultsChosen(_Record):
+    """The options of a chaos run choose its faults, so it does not cover the design."""
+
+
+class Prediction(Enum):
+    """Whether `hvc assess` expects a lab to survive a failure. It may depend on placement, or not be assessed."""
+
+    SURVIVES = "survives"
+    FAILS = "fails"
+    UNCERTAIN = "uncertain"
+
+
+class FailureTried(_Record):
+    """What an opening fault has done, and what `hvc assess` had `expected`.
+
+    Attributes:
+        fault: The number of its `FaultBegan`.
+        down: The clients that were not served when the time for their return was up.
+        refusal: Why a drain has failed.
+        not_injected: Why the failure could not be injected.
+    """
+
+    name: str
+    fault: int
+    prediction: Prediction
+    expected: str
+    advice: str = ""
+    down: tuple[str, ...] = ()
+    refusal: str = ""
+    not_injected: str = ""
 
 
 class FaultEnded(_Record):
@@ -411,6 +461,9 @@ HistoryRecord: TypeAlias = (
     | FloatingAddressObserved
     | ConsoleRead
     | FaultsPlanned
+    | DesignAssessed
+    | FaultsChosen
+    | FailureTried
     | FaultBegan
     | FaultEnded
     | RecoveryEnded

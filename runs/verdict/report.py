@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -11,6 +11,7 @@ from model.formats.junit import JunitCase
 
 from .application import describe_losses
 from .check import NOT_CHECKED, PASSED, CheckResult
+from .design import describe_opening
 from .judge import RunVerdict
 
 CONSOLE_LINES: Final = 5
@@ -22,19 +23,18 @@ def describe_check(check: CheckResult) -> str:
 
 
 def context_lines(verdict: RunVerdict, *, consoles: bool = True) -> list[str]:
-    """Return what surrounded a failure under its headings: the faults, the events, `hvc why` and the consoles."""
-    context = verdict.context
-    if context is None:
-        return []
+    """Return the opening faults, and what surrounded a failure: the faults, the events, `hvc why` and the consoles."""
     timeline = verdict.timeline
-    sections = {
-        "Lost writes:": () if timeline.application is None else describe_losses(timeline, timeline.application),
-        "Faults at the time:": context.faults,
-        "Events of the cluster:": context.events,
-        f"hvc why {shlex.quote(context.vm)}:": context.why,
-    }
-    for vm, console in timeline.consoles.items() if consoles else ():
-        sections[f"The console of {vm} ends with:"] = console[-CONSOLE_LINES:]
+    sections: dict[str, Sequence[str]] = {"Opening faults, compared with `hvc assess`:": describe_opening(timeline)}
+    if (context := verdict.context) is not None:
+        sections |= {
+            "Lost writes:": () if timeline.application is None else describe_losses(timeline, timeline.application),
+            "Faults at the time:": context.faults,
+            "Events of the cluster:": context.events,
+            f"hvc why {shlex.quote(context.vm)}:": context.why,
+        }
+        for vm, console in timeline.consoles.items() if consoles else ():
+            sections[f"The console of {vm} ends with:"] = console[-CONSOLE_LINES:]
     lines = []
     for heading, section in sections.items():
         if section:
@@ -117,6 +117,7 @@ def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
         "downtime": [asdict(row) for row in timeline.downtime_by_kind()],
         "faults": faults,
         "clients": clients,
+        "accepted_failures": [] if timeline.design is None else list(timeline.design.accepted),
         "application": _application_document(verdict),
     }
 

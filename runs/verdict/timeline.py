@@ -25,6 +25,8 @@ BROKEN_VM: Final = "broken-vm"
 """The kind of fault that is in force while a VM hangs, or has a failed service or a damaged disk."""
 LEFT_OFFLINE: Final = "left-offline"
 """The kind of fault for a group that has lost its host, and that the cluster may not start by itself."""
+FAILBACK: Final = "failback"
+"""The kind of fault for the moves with which a chaos run returns the groups to their first hosts."""
 OWN_NETWORK: Final = "own-network"
 """The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
 
@@ -83,6 +85,10 @@ class RunTimeline:
         self._planned_removals: set[str] = set()
         self.faults: dict[int, FaultPeriod] = {}
         self.planned_faults = 0
+        self.design: rec.DesignAssessed | None = None
+        self.tried_failures: list[rec.FailureTried] = []
+        self.is_aimed = False
+        """Whether the options of a chaos run have chosen its faults."""
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
         self.recoveries: list[rec.RecoveryEnded] = []
         self.stalls: list[Gap] = []
@@ -125,8 +131,8 @@ class RunTimeline:
                 survivable = any(fault.began.survivable for fault in self.active_faults())
                 must_keep_quorum = survivable and record.cluster == rec.HOSTS
                 self.clusters[record.cluster].observe(record, must_keep_quorum=must_keep_quorum)
-            case rec.FaultsPlanned():
-                self.planned_faults = record.faults
+            case rec.FaultsPlanned() | rec.DesignAssessed() | rec.FaultsChosen() | rec.FailureTried():
+                self._plan(record)
             case rec.FaultBegan():
                 self._fault_began(record)
             case rec.FaultEnded():
@@ -155,6 +161,17 @@ class RunTimeline:
                 self._fact(record)
             case _:
                 self._guests(record)
+
+    def _plan(self, record: rec.FaultsPlanned | rec.DesignAssessed | rec.FaultsChosen | rec.FailureTried) -> None:
+        match record:
+            case rec.FaultsPlanned():
+                self.planned_faults = record.faults
+            case rec.DesignAssessed():
+                self.design = record
+            case rec.FaultsChosen():
+                self.is_aimed = True
+            case rec.FailureTried():
+                self.tried_failures.append(record)
 
     def _note(self, text: str) -> None:
         if text not in self.notes:
@@ -245,7 +262,7 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
 
     def _is_consequence(self, began: rec.FaultBegan) -> bool:
-        if began.kind == LEFT_OFFLINE:
+        if began.kind in (LEFT_OFFLINE, FAILBACK):
             return True
         if began.kind == BROKEN_VM:
             return any(other.began.kind.startswith(BreakVm.NAME) for other in self.faults.values())

@@ -147,7 +147,7 @@ async def test_chaos_passes_and_reports_an_unknown_kind(lab: Lab) -> None:
         with pytest.raises(NotFoundError, match="'kil'"):
             await remote.chaos(kinds=["kil"])
         run = await remote.chaos(0.1, seed=7)
-    assert (run.verdict.seed, [fault.kind for fault in run.verdict.faults]) == (7, ["kill"])
+    assert (run.verdict.seed, run.verdict.faults[0].kind) == (7, "kill")
 
 
 @pytest.mark.system

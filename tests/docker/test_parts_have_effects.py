@@ -17,6 +17,7 @@ from unittest.mock import AsyncMock
 import aiohttp
 import pytest
 
+from frontends.running_lab import design_of
 from model import operations as op
 from model.errors import Failure
 from model.lab import lab_file
@@ -185,7 +186,7 @@ async def test_watch_dates_a_kill_by_its_event_although_the_engine_lists_it_late
             if line.endswith("freeze switch"):
                 has_seen_freeze.set()
 
-        watch = ChaosRun(driver, ChaosOptions(WAIT_S, 1, Criteria(watch=True, containers=True)), progress=show)
+        watch = ChaosRun(driver, ChaosOptions(WAIT_S, 1, Criteria(watch=True, containers=True)), show, design_of)
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(watch.run())
             await watch.began.wait()

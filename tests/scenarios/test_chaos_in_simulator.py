@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import pytest
 
+from analysis.assess.chaos import assessed_design, simulated_chaos
 from model.lab.lab import Lab
 from model.lab.scenario_file import parse
 from model.scenario.criteria import Criteria
+from model.scenario.faults import KillProcess
+from model.values import replace
 from runs.chaos.plan import ChaosPlan
-from runs.verdict.check import FAILED, PASSED
+from runs.verdict.availability import RECOVERS
+from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
+from runs.verdict.design import MAINTENANCE, SURVIVES
+from runs.verdict.judge import RunVerdict
+from runs.verdict.report import context_lines
 from sim.scenario.chaos import run_chaos
+from tests.analysis.assess.designs import DISK, SHARE, design
 from tests.repo.tree import ROOT
 
 
@@ -21,14 +29,92 @@ def example(name: str, old: str = "", new: str = "") -> Lab:
 @pytest.mark.parametrize("name", ["two-nodes", "two-sites", "guest-cluster"])
 def test_sound_lab_passes_and_a_seed_gives_the_same_run(name: str) -> None:
     plan = ChaosPlan(seconds=900, seed=1, criteria=Criteria())
-    verdict, again = run_chaos(example(name), plan), run_chaos(example(name), plan)
+    verdict, again = simulated_chaos(example(name), plan), simulated_chaos(example(name), plan)
     assert (verdict.outcome, verdict.problems) == (PASSED, [])
     assert len({fault.began.kind for fault in verdict.timeline.faults.values()}) > 3
     assert (verdict.checks, verdict.timeline.faults) == (again.checks, again.timeline.faults)
 
 
-def test_two_nodes_without_a_witness_fail_at_the_opening_kill() -> None:
-    lab = example("two-nodes", "[witness]\nlun = 1", "")
-    verdict = run_chaos(lab, ChaosPlan(seconds=60, seed=1, criteria=Criteria()))
+TWO_PATHS = "[san]\npaths = 2"
+ON_H1 = 'owner = "H1"'
+SHORT = ChaosPlan(seconds=30, seed=1, criteria=Criteria())
+DEFECTS = {
+    "two hosts without a witness": (design(["", ""], [ON_H1], TWO_PATHS), "host H1"),
+    "one storage path": (design(["", ""], [ON_H1], DISK), "path A"),
+    "witness in one of two sites": (
+        design(
+            ['site = "East"', 'site = "West"'],
+            [ON_H1],
+            SHARE + '\nsite = "East"',
+            TWO_PATHS + '\nsites = ["East", "West"]',
+            "[properties]\nResiliencyDefaultPeriod = 0",
+            profile="ws2019",
+        ),
+        "site East",
+    ),
+    "witness share on the cluster's own VM": (
+        design(["", ""], [ON_H1], SHARE + '\nruns_on = "V1"', TWO_PATHS),
+        "host H1",
+    ),
+    "hosts between which no VM can migrate": (
+        design(["", 'processor_vendor = "amd"'], [ON_H1], DISK, TWO_PATHS),
+        "drain H1",
+    ),
+    "two VMs overflow their other owner": (
+        design(
+            ["", "memory_mb = 1024", ""],
+            [ON_H1 + ', memory_mb = 1024, possible = ["H1", "H2"]'] * 2,
+            TWO_PATHS,
+        ),
+        "host H1",
+    ),
+    "FailoverThreshold keeps the VM down": (
+        design(
+            ["", 'missing_switches = ["Prod"]', ""],
+            [ON_H1 + ', network = "Prod"'],
+            TWO_PATHS,
+            "[properties]\nFailoverThreshold = 0",
+        ),
+        "host H1",
+    ),
+}
+
+
+def outcomes(verdict: RunVerdict) -> dict[str, str]:
+    return {check.name: check.outcome.value for check in verdict.problems}
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("lab", "failure"), DEFECTS.values(), ids=DEFECTS)
+def test_defective_design_fails_at_the_failure_that_assess_names_and_passes_once_accepted(
+    lab: Lab, failure: str
+) -> None:
+    verdict = simulated_chaos(lab, SHORT)
     assert verdict.outcome is FAILED
-    assert [fault.began.kind for fault in verdict.timeline.faults.values()] == ["kill"]
+    assert outcomes(verdict)[SURVIVES] == "failed"
+    assert RECOVERS not in outcomes(verdict)
+    assert any(tried.name == failure and (tried.down or tried.refusal) for tried in verdict.timeline.tried_failures)
+    assert any(line.startswith(f"  {failure}: ") for line in context_lines(verdict))
+
+    names = tuple(weakness.name for weakness in assessed_design(lab).weaknesses)
+    accepted = simulated_chaos(replace(lab, accepted_failures=names), SHORT)
+    assert accepted.problems == []
+    assert accepted.headline.endswith(f"accepted weaknesses: {', '.join(names)}")
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("fault", "text"), [(KillProcess("bus-A"), "says that"), (KillProcess("H9"), "injected")])
+def test_weakness_that_does_no_harm_or_cannot_be_injected_is_inconclusive(fault: KillProcess, text: str) -> None:
+    lab = design(["", ""], [ON_H1], DISK)
+    assessed = assessed_design(lab)
+    wrong = replace(assessed, weaknesses=(replace(assessed.weaknesses[0], actions=(fault,)),))
+    verdict = run_chaos(lab, replace(SHORT, design=wrong))
+    assert verdict.outcome is INCONCLUSIVE
+    assert (verdict.problems[0].name, text in verdict.problems[0].text) == (SURVIVES, True)
+
+
+def test_refused_move_fails_a_run_that_does_not_cover_the_design() -> None:
+    lab = design(["", 'processor_vendor = "amd"'], [ON_H1], DISK)
+    verdict = simulated_chaos(lab, replace(SHORT, kinds=("move",)))
+    assert outcomes(verdict)[MAINTENANCE] == "failed"
+    assert verdict.headline.endswith("the design was not covered")

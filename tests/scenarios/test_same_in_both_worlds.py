@@ -339,3 +339,15 @@ def test_later_step_does_not_excuse_a_failover_that_the_cluster_has_refused(late
     """)
     assert (verdict.problems[0].name, verdict.problems[0].outcome) == (FAILS_OVER, FAILED)
     assert "paused: HyperV-2 and HyperV-3" in verdict.problems[0].text
+
+
+def test_expectation_does_not_silently_turn_off_the_check_of_failovers() -> None:
+    verdict = simulated("""
+        lab = { nodes = 2, vms = 1, owners = [1], vm.D1 = { possible = [1] } }
+        step = [
+            { do = "kill", target = "HyperV-1", wait_s = 60 },
+            { do = "start", target = "HyperV-1", expect = { within_s = 300, healthy = true } },
+        ]
+    """)
+    assert verdict.problems == []
+    assert f"not checked: {FAILS_OVER}" in verdict.headline

@@ -12,7 +12,7 @@ ENTRIES: Final = {
     "Benchmarks": "failover requests guest migration storage-migration scale secure iscsi limit costs assess explain "
     "console powershell real-vm guest-network disk snapshot links startup",
     "Checks": "mutants histories model-check agreement operators soak docker-chaos swarm iscsi-conformance "
-    "sound-labs iscsi-kills iscsi-fuzz screenshots reference-examples install",
+    "sound-labs designs iscsi-kills iscsi-fuzz screenshots reference-examples install",
 }
 NAMES: Final = " ".join(ENTRIES.values()).split()
 

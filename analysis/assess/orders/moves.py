@@ -28,11 +28,11 @@ from typing import NamedTuple, TypeAlias
 
 from model.cluster.definition import NodeDefinition, Role
 from model.cluster.hardware import lacks_processors, processors_differ
+from model.cluster.move_types import leaving_by
 from model.cluster.policy import FaultDomain
 from model.cluster.properties import resiliency_us, supports_priorities
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import Value, replace
-from node.core.migration.offline import leaving_by
 from node.core.placement.joint_moves import bound
 from node.core.placement.placement import (
     SHARED_LIMITS,

@@ -207,7 +207,7 @@ class LiveLab:
             nonlocal seen
             newest = self.nested[name].snapshot
             if newest is not None and newest is not seen:
-                if seen is None or newest.unhealthy() != seen.unhealthy():
+                if seen is None or newest.reported_problems() != seen.reported_problems():
                     self._stale.set()  # the lab's health includes that of its guest clusters
                 seen = newest
             self._notify()

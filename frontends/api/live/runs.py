@@ -33,6 +33,7 @@ class BackgroundRun:
     """
 
     def __init__(self, driver: Driver, options: ChaosOptions) -> None:
+        from frontends.running_lab import design_of
         from orchestrator.chaos.run import ChaosRun  # slow to load, and most servers never need it
 
         self.id = secrets.token_hex(4)
@@ -43,7 +44,7 @@ class BackgroundRun:
         self._report: asyncio.Task[str] | None = None
         self._folder = tempfile.TemporaryDirectory(prefix="hvcluster-run-", ignore_cleanup_errors=True)
         self.history = Path(self._folder.name, "history.jsonl")
-        self._run = ChaosRun(driver, replace(options, history=self.history), progress=self.progress.append)
+        self._run = ChaosRun(driver, replace(options, history=self.history), self.progress.append, design_of)
         self._cancel_reason = ""
         self._task = asyncio.create_task(self._result_or_failure(), name=f"run {self.id}")
 

@@ -31,7 +31,7 @@ def from_snapshot(snapshot: Snapshot) -> Iterator[Metric]:
     """Yield the gauges derived from a snapshot."""
     cluster = snapshot.definition.name
     best = None if snapshot.definition.bare else snapshot.best
-    yield _one("healthy", "1 if `hvc status --check` finds no problem.", cluster, int(not snapshot.unhealthy()))
+    yield _one("healthy", "1 if `hvc status --check` finds no problem.", cluster, int(not snapshot.reported_problems()))
     yield _one("quorum_held", "1 if any node reports quorum.", cluster, int(best is not None and snapshot.quorum))
     if best is not None:
         yield _one("votes", "Current number of votes.", cluster, best.votes)

@@ -67,7 +67,7 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
         if as_json:
             click.echo(json.dumps(await lab_status(driver, snapshot), indent=2))
         elif check:
-            problems = selector.qualify(summarize(snapshot.unhealthy()))
+            problems = selector.qualify(summarize(snapshot.reported_problems()))
             line = f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}"
             line += "; the hosts are not in a cluster" if snapshot.replies and snapshot.definition.bare else ""
             line += unverified_note(snapshot.unverified(), "; ")

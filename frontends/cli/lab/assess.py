@@ -87,7 +87,8 @@ def assess(
 
     A cluster survives a failure if it keeps quorum and every VM runs again, whichever node leads and in whatever order
     the VMs are placed. Otherwise the verdict is "depends on placement", "fails" or "not assessed". --require accepts
-    only "survives". The report says whether that verdict still holds after the VMs have moved.
+    only "survives", and the failures in `accepted_failures` of the lab file's [cluster]. The report says whether that
+    verdict still holds after the VMs have moved.
 
     The headroom says how much can be added while one or two failed hosts are still survived. The advice lists changes
     that help, free ones first. Both assess changed clusters, so they take several times as long as the assessment.
@@ -104,7 +105,7 @@ def assess(
       host = { mttf_h = 26280, mttr_h = 24 }
       site = { mttf_h = inf }
     """
-    from analysis.assess import advice_text, engine, headroom_text, requirements, table
+    from analysis.assess import acceptance, advice_text, engine, headroom_text, requirements, table
     from analysis.assess.availability import availability_of
     from analysis.assess.availability_text import as_document
     from analysis.assess.cases import cases_of
@@ -132,6 +133,8 @@ def assess(
             assessment = engine.assess(lab, cases, start=start, progress=report, with_scope=True)
         except NoQuorum as error:
             raise Failure(Exit.FAILED, f"{lab.name}: {error}", "check the witness and the nodes' weights") from None
+    for warning in acceptance.unknown_names(lab):
+        progress(f"hvc: warning: {warning}")
     if scenarios is not None:
         _write_scenarios(scenarios, lab, assessment, start)
     width = min(100, max(80, shutil.get_terminal_size((100, 24)).columns))
@@ -142,6 +145,7 @@ def assess(
     yearly = None if rates is None else availability_of(assessment, rates)
     if as_json:
         document = assessment.as_json() | (advice.as_json() | headroom.as_json() if advice and headroom else {})
+        document["accepted_failures"] = acceptance.accepted_names(lab, assessment)
         click.echo(json.dumps(document | ({"yearly_downtime": as_document(yearly)} if yearly else {}), indent=2))
     else:
         parts = (
@@ -149,6 +153,7 @@ def assess(
             advice_text.format_advice(advice, width) if advice else "",
             table.format_availability(yearly, width) if yearly else "",
             table.format_assumptions(assessment, width),
+            "\n".join(acceptance.closing_lines(lab, assessment)),
         )
         click.echo("\n\n".join(filter(None, parts)))
     if html is not None:
@@ -156,7 +161,7 @@ def assess(
 
         html.write_text(format_html(assessment, advice, headroom, rates), encoding="utf-8", newline="\n")
         progress(f"wrote {html}")
-    return _check(assessment, required)
+    return _check(lab, assessment, required)
 
 
 def _read_rates(file: Path | None, only: tuple[str, ...]) -> Rates | None:
@@ -240,14 +245,15 @@ def _write_scenarios(folder: Path, lab: Lab, assessment: Assessment, start: Star
     progress(f"wrote {count(len(taken), 'scenario')} to {folder}")
 
 
-def _check(assessment: Assessment, required: list[FailureKind]) -> int:
+def _check(lab: Lab, assessment: Assessment, required: list[FailureKind]) -> int:
     """Report on `--require`, and return the exit status."""
+    from analysis.assess.acceptance import is_accepted
     from analysis.assess.requirements import unmet
 
     assessed = {result.case.first.kind for result in assessment.results}
     for kind in (kind for kind in required if kind not in assessed):
         progress(f"hvc: --require {kind}: no such failure was assessed")
-    problems = [_problem(result) for result in unmet(assessment, required)]
+    problems = [_problem(result) for result in unmet(assessment, required) if not is_accepted(lab, result.case)]
     if required and assessment.already_down:
         problems.insert(0, f"cannot start {count(len(assessment.already_down), 'VM')} even without a failure")
     for problem in problems[:MAX_UNMET_NAMED]:

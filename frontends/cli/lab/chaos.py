@@ -40,7 +40,7 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     "--minutes",
     type=MINUTES,
     help=(
-        "Start no new fault after this time. Default: 2; with --client, after a covering set of faults; with --watch, "
+        "How long to start random faults. Default: 2; with --client, after a covering set of faults; with --watch, "
         "when the workload exits."
     ),
 )
@@ -122,12 +122,16 @@ def chaos(
     selector: LabSelector,
     **demands: Any,
 ) -> int:
-    """Inject random faults into a running lab, and give a verdict.
+    """Inject faults into a running lab, and say whether its design survives them.
 
-    While a client writes to every VM, this kills a host that has VMs, and then injects one fault or maintenance
-    operation at a time. It repairs each one, also after Ctrl-C. The run passes if it shows that no acknowledged write
-    is lost, no disk had two writers, VMs fail over in the time that their policies allow, and every outage has a cause.
-    The schedule is saved as a scenario for `hvc run`. The failover threshold and quarantine are suspended meanwhile.
+    While a client writes to every VM, this injects each failure that `hvc assess` does not expect the lab to survive,
+    and kills the host that is hardest to replace, under the lab's own policies. Then it relaxes the failover threshold
+    and quarantine, and injects one random fault or maintenance operation at a time. It repairs each one, also after
+    Ctrl-C. The schedule is saved as a scenario for `hvc run`.
+
+    The run passes if the design has no weakness besides the `accepted_failures` in its lab file, no acknowledged write
+    is lost, no disk had two writers, VMs fail over in the time that their policies allow, drains and moves succeed,
+    and every outage has a cause. With --kind, --target or --client, the design is not covered.
 
     With --client, the faults aim at the cluster that your guests form instead: power cuts, partitions, pauses and kills
     of the application. The client defines `add(address, value)` and `read(address)`, and optionally `PORT`,
@@ -222,6 +226,7 @@ def _run_and_report(
 
 
 async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
+    from frontends.running_lab import design_of
     from orchestrator.chaos.run import ChaosRun
 
     async def stop_on_signal() -> None:
@@ -237,7 +242,7 @@ async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
     else:
         what = f"watching {lab}" if criteria.watch else f"attacking {lab} with seed {options.seed}"
         progress(what if options.seconds is None else f"{what} for {format_seconds(options.seconds)}")
-    run = ChaosRun(driver, options, progress)
+    run = ChaosRun(driver, options, progress, design_of)
     stopper = asyncio.create_task(stop_on_signal(), name="stop on a signal")
     try:
         return await run.run()

@@ -127,7 +127,9 @@ def _problems(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], st
     failures = snapshot.problems()
     failed = {failure.name for failure in failures}
     lines = [
-        qualify(problem.text) for problem in health.problems(snapshot.lab_state()) if problem.subject not in failed
+        qualify(problem.text)
+        for problem in health.reported_problems(snapshot.lab_state())
+        if problem.subject not in failed
     ]
     lines += [_failure(failure, qualify) for failure in failures]
     grid = Table.grid(padding=(0, 1))
@@ -314,6 +316,8 @@ def _floating_addresses(addresses: Addresses) -> list[RenderableType]:
     table = _table("Floating address", "Held by", "Published at")
     for floating, vm in addresses.floating.items():
         holder = Text("no guest", "yellow") if vm is None else Text(vm)
+        if vm is not None and floating.address in addresses.unannounced:
+            holder = Text(f"{vm}, which never announced it; real clients would not follow", "yellow")
         if rivals := addresses.contested.get(floating.address):
             holder = Text(f"{listed(rivals)} all answer; clients reach {vm}", "red")
         table.add_row(

@@ -2,8 +2,7 @@
 
 These are pure functions of the database and the group's policy. The time to save a VM depends only on its memory size.
 
-Sources: "OfflineAction" in the Failover Cluster API reference; Microsoft's Failover Clustering blog, "Configuring How
-VMs Are Moved when a Node is Drained" (MoveTypeThreshold).
+Source: "OfflineAction" in the Failover Cluster API reference.
 """
 
 from __future__ import annotations
@@ -41,17 +40,6 @@ POWER_OFF: Final = Ending(False)
 def saving_us(definition: Role, time_scale: float) -> int:
     """Return the scaled time to save or restore a VM's memory, at least 1 microsecond."""
     return max(1, int(definition.vm.memory_mb * time_scale * US_PER_S / SAVED_MB_PER_S))
-
-
-def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) -> MoveKind:
-    """Return how to move a VM off a drained or stopping node, based on its policy or else on MoveTypeThreshold.
-    `drained` is False when the node is being stopped. In that case the VM is saved unless DrainOnShutdown is set.
-    """
-    if not drained and not properties.drain_on_shutdown:
-        return MoveKind.QUICK
-    if policy.default_move_type is not None:
-        return policy.default_move_type
-    return MoveKind.LIVE if policy.priority >= properties.move_type_threshold else MoveKind.QUICK
 
 
 def failing_back_by(policy: Policy, properties: Properties) -> MoveKind:

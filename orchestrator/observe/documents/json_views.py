@@ -58,7 +58,7 @@ _NODE_ATTRIBUTES: Final = frozenset(
 def cluster_summary(snapshot: Snapshot, addresses: Addresses) -> models.ClusterSummary:
     """Return the part of the status that a guest cluster has too."""
     best = None if snapshot.definition.bare else snapshot.best
-    problems = snapshot.unhealthy()
+    problems = snapshot.reported_problems()
     return {
         "cluster": snapshot.definition.name,
         "cluster_id": snapshot.definition.instance_id,

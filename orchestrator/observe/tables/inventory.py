@@ -302,7 +302,7 @@ def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:
             "profile": definition.properties.profile,
             "node_count": len(members(snapshot)),
             "group_count": sum(group.clustered for group in definition.groups),
-            "healthy": not snapshot.unhealthy(),
+            "healthy": not snapshot.reported_problems(),
             "properties": asdict(snapshot.properties),
             "preferred_site": definition.preferred_site or None,
         }

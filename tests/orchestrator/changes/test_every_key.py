@@ -100,6 +100,7 @@ EXAMPLES: Final[dict[str, Document]] = {
     r"witness\.lun": {"kind": "disk", "lun": 1},
     r"witness\.kind": {"kind": "cloud"},
     r"witness\.path": {"path": "\\\\FS\\Witness"},
+    r"cluster\.accepted_failures": {"*": ["path A"]},
     r"witness\.runs_on": {"runs_on": "Web"},
     r"witness\.directory": {"directory": "."},
     r"witness\.account": {"kind": "cloud", "account": "account"},
@@ -140,7 +141,7 @@ EXAMPLES: Final[dict[str, Document]] = {
 """The keys to set, if another value of the type is not enough. `*` is the key itself. The last match wins."""
 LIVE: Final = (
     r"(vm|guest_cluster\.(node|role))\.(port|publish|readiness\..*)"
-    r"|windows|(cluster|guest_cluster)\.domain|san\.sites|witness\.site"
+    r"|windows|(cluster|guest_cluster)\.domain|san\.sites|witness\.site|cluster\.accepted_failures"
 )
 """The keys that the switch or the commands read from the lab's files, which `hvc up` writes again."""
 WITHOUT_EFFECT: Final = (

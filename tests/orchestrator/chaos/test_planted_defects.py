@@ -10,7 +10,8 @@ import pytest
 
 from model.errors import Exit
 from runs.verdict.availability import FAILS_OVER, SERVED
-from runs.verdict.conduct import REPLAYED
+from runs.verdict.conduct import EXPECTED, REPLAYED
+from runs.verdict.design import SURVIVES
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
 from tests.conftest import nightly
@@ -48,6 +49,7 @@ class PlantedDefect:
         lines = [
             'cluster = { name = "PLANTED", timing = "lab" }',
             'lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]',
+            "san = { paths = 2 }",
             'volume = [{ name = "Volume1", lun = 2 }]',
             f"node = [{self.hosts}]",
             f"vm = [{', '.join(self.vms)}]",
@@ -79,8 +81,8 @@ DEFECTS = {
     "the VM does not start by itself": PlantedDefect(
         FAILS_OVER, "No Auto Start", prepare=("set", "group", "Db", "priority=no-auto-start")
     ),
-    "two hosts without a witness": PlantedDefect(FAILS_OVER, "quorum", more=""),
-    "one host": PlantedDefect(FAILS_OVER, "only one node", hosts='{ name = "HV1" }', more=""),
+    "two hosts without a witness": PlantedDefect(SURVIVES, "Db was still down", more=""),
+    "one host": PlantedDefect(SURVIVES, "Db was still down", hosts='{ name = "HV1" }', more=""),
     "fencing is disabled": PlantedDefect(ONE_WRITER, "without a registered cluster key", in_code=True),
     "the array drops a write": PlantedDefect(NO_LOSS, "are lost", in_code=True),
     "the application drops writes": PlantedDefect(NO_LOSS, "are lost", in_code=True),
@@ -129,4 +131,5 @@ def test_defect_is_named_by_the_run_and_its_replay_does_not_pass(name: str, tmp_
     assert defect.reason in unmet_checks(run.stdout).get(defect.check, ""), run.stdout
     replay = hvc("run", "--json", "run.toml", timeout=RUN_S)
     assert replay.returncode == defect.status, replay.stderr + replay.stdout
-    assert (REPLAYED if name == WITH_IMAGE else defect.check) in unmet_checks(replay.stdout), replay.stdout
+    replayed_check = EXPECTED if defect.check == SURVIVES else defect.check  # only the run compares with `hvc assess`
+    assert (REPLAYED if name == WITH_IMAGE else replayed_check) in unmet_checks(replay.stdout), replay.stdout

@@ -189,3 +189,13 @@ def test_damaged_request_raises_nothing_and_stays_on_its_network(
 ) -> None:
     damaged = bytes(changes.get(index, byte) for index, byte in enumerate(frame[:length]))
     assert "Other" not in SwitchBench().send("DB", damaged)
+
+
+@pytest.mark.parametrize(("announces", "unannounced"), [(False, (FLOATING,)), (True, ())])
+def test_takeover_without_an_announcement_is_reported(announces: bool, unannounced: tuple[str, ...]) -> None:
+    bench = SwitchBench()
+    bench.claim("DB", to=FLOATING)
+    for probe in range(2 * MISSED_PROBES):
+        bench.segments.probe()
+        bench.claim("Cache", to=FLOATING if announces and probe == MISSED_PROBES else "10.0.2.2")
+    assert (bench.segments.holder(FLOATING), bench.segments.unannounced()) == ("Cache", unannounced)

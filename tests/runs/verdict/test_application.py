@@ -8,7 +8,7 @@ from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
 from orchestrator.chaos import html_report
 from runs.verdict import records as rec
-from runs.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
 from runs.verdict.application_timeline import ApplicationTimeline
 from runs.verdict.availability import ACCOUNTED
 from runs.verdict.check import NOT_CHECKED
@@ -54,10 +54,19 @@ class ApplicationRun(ImaginedRun):
         ({"a": (1, 2, 3, 4, 6), "b": (1, 2, 3, 4, 6)}, {}),
         ({"a": (1, 3, 6), "b": (1, 3, 6)}, {KEEPS_WRITES: "failed"}),
         ({"a": (1, 2, 3, 5, 6), "b": (1, 2, 3, 5, 6)}, {KEEPS_WRITES: "failed"}),
-        ({"a": (1, 2, 3, 6), "b": (1, 3, 6)}, {AGREES: "failed"}),
+        ({"a": (1, 2, 3, 6), "b": (1, 3, 6)}, {AGREES: "failed", KEEPS_WRITES: "failed"}),
+        ({"a": (1, 3, 6), "b": (1, 2, 3, 6)}, {AGREES: "failed", KEEPS_WRITES: "inconclusive"}),
         ({"a": (1, 2, 3, 6)}, {KEEPS_WRITES: "inconclusive", SERVES: "failed"}),
     ],
-    ids=["sound", "unacknowledged write is stored", "lost", "invented", "disagreement", "a member cannot be read"],
+    ids=[
+        "sound",
+        "unacknowledged write is stored",
+        "lost",
+        "invented",
+        "only the deposed leader has a value",
+        "the deposed leader lags",
+        "a member cannot be read",
+    ],
 )
 def test_read_decides_the_checks(values: dict[str, tuple[int, ...]], problems: dict[str, str]) -> None:
     run = ApplicationRun()
@@ -212,3 +221,32 @@ def test_loss_is_put_before_the_first_fault_that_it_has_not_outlived(is_read_bet
             run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
     run.read(a=(1, 2, 3), b=(1, 2, 3))
     assert f"1 acknowledged by a before {culprit}" in "\n".join(context_lines(judge(run.end())))
+
+
+def test_election_after_a_power_cut_is_no_move_of_the_leadership() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
+    run.add(rec.LeadersObserved(("a",)))
+    run.add(rec.FaultBegan(1, "power-cut", "power-cut all"))
+    run.add(rec.FaultEnded(1))
+    run.add(rec.LeadersObserved(("b",)))
+    assert next(check.outcome for check in judge(run.end()).checks if check.name == FAILS_OVER) is NOT_CHECKED
+
+
+@pytest.mark.parametrize("is_unannounced", [False, True])
+def test_floating_address_must_be_announced_when_it_moves(is_unannounced: bool) -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.FloatingAddressObserved("service", ("a",)))
+    run.add(rec.FloatingAddressObserved("service", ("b",), is_unannounced))
+    assert (ANNOUNCED in run.problems()) == is_unannounced
+
+
+def test_check_of_outages_names_a_gap_of_the_application_that_has_no_fault() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a",), ("a",), ("a",)))
+    run.add(rec.ApplicationWriting(is_on=True))
+    run.serve(7)
+    run.add(rec.ApplicationWrite("a", run.now_s, 1))
+    text = next(check.text for check in judge(run.end()).checks if check.name == ACCOUNTED)
+    assert "no gap lacks a fault" not in text
+    assert "the application's" in text

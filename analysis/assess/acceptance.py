@@ -1,0 +1,69 @@
+"""Decides which weaknesses a lab file accepts, with `accepted_failures` in [cluster]."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+from model.formats.suggestions import suggest
+from model.lab.lab import Lab
+
+from .cases import catalogue_of
+from .headline import unavoidable
+from .result import Assessment, CaseResult, FailureCase, SingleFailure
+from .rows import noun_of
+
+MAX_SUGGESTED: Final = 8
+
+
+def _names(failure: SingleFailure) -> set[str]:
+    """Return each way in which a report or `--only` spells a failure, in lower case."""
+    noun = noun_of(failure.kind)
+    names = {str(failure), f"{noun} {failure.target}", f"{failure.kind}:{failure.target}"}
+    if noun in failure.target.lower():  # as in "File Share Witness"
+        names.add(failure.target)
+    return {name.lower() for name in names}
+
+
+def is_accepted(lab: Lab, case: FailureCase) -> bool:
+    """Return True if the lab file names a case, or one of its two failures."""
+    accepted = {name.lower() for name in lab.accepted_failures}
+    return str(case).lower() in accepted or any(accepted & _names(part) for part in case.parts)
+
+
+def weaknesses(assessment: Assessment) -> list[CaseResult]:
+    """Return the counted cases whose verdict is not that the cluster survives, whether or not they are accepted."""
+    return [result for result in assessment.results if not result.survives and not unavoidable(result)]
+
+
+def accepted_names(lab: Lab, assessment: Assessment) -> list[str]:
+    """Return the weaknesses that the lab file accepts. A pair is left out if one of its failures is listed."""
+    cases = [result.case for result in weaknesses(assessment) if is_accepted(lab, result.case)]
+    singles = {case.first for case in cases if case.second is None}
+    return [str(case) for case in cases if case.second is None or singles.isdisjoint(case.parts)]
+
+
+def unknown_names(lab: Lab) -> Iterator[str]:
+    """Yield a warning for each accepted name that is no failure of the lab, and so accepts nothing."""
+    failures = list(catalogue_of(lab))
+    known = set[str]().union(*map(_names, failures))
+    for name in lab.accepted_failures:
+        is_pair = any(word in name for word in (" and ", ", then ", " during "))
+        if name.lower() not in known and not is_pair:
+            hint = suggest(name, list(map(str, failures))) or "use a name that `hvc assess` prints"
+            yield f"`accepted_failures` has {name!r}, but the lab has no such failure; {hint}"
+
+
+def closing_lines(lab: Lab, assessment: Assessment) -> list[str]:
+    """Return the last lines of a report: how to accept the weaknesses, and which are accepted."""
+    lines = []
+    cases = [result.case for result in weaknesses(assessment)]
+    names = [str(case) for case in cases if case.second is None and not is_accepted(lab, case)]
+    if names:
+        shown = json.dumps(names[:MAX_SUGGESTED], ensure_ascii=False)
+        more = f" (and {len(names) - MAX_SUGGESTED:,} more)" * (len(names) > MAX_SUGGESTED)
+        lines.append(f"To accept these weaknesses, add them to `accepted_failures` in [cluster]: {shown}{more}")
+    if accepted := accepted_names(lab, assessment):
+        lines.append(f"Accepted weaknesses: {', '.join(accepted)}")
+    return lines

@@ -1,0 +1,138 @@
+"""Tells a chaos run which failures to open with, and plays a default run in the simulator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from model.formats.wording import listed
+from model.lab.lab import Lab
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import CutLinks, KillProcess
+from model.scenario.targets import is_domain
+from model.values import replace
+from runs.chaos.design import AssessedDesign, AssessedFailure
+from runs.chaos.plan import ChaosPlan
+from runs.verdict.judge import RunVerdict
+from runs.verdict.records import Prediction
+from sim.scenario.chaos import run_chaos
+
+from . import acceptance, engine
+from .advice import advise
+from .advice_text import commands, describe_state
+from .cases import catalogue_of
+from .conditions import make_leader, take_vote
+from .result import Assessment, CaseResult, FailureCase, FailureKind, PlacementScope, Verdict, VmFate
+from .start_state import StartState
+
+_PREDICTIONS = {
+    Verdict.SURVIVES: Prediction.SURVIVES,
+    Verdict.FAILS: Prediction.FAILS,
+    Verdict.DEPENDS: Prediction.UNCERTAIN,
+    Verdict.NOT_ASSESSED: Prediction.UNCERTAIN,
+}
+
+
+def assessed_design(lab: Lab, start: StartState | None = None, ignored_keys: Sequence[str] = ()) -> AssessedDesign:
+    """Assess the single failures of a lab for a chaos run.
+
+    Args:
+        lab: The lab, with each group's `owner` set to where it runs.
+        start: The rest of a running lab's state.
+        ignored_keys: The keys of the lab file that could change a verdict, but that the running lab ignores.
+
+    Raises:
+        NoQuorum: The cluster has no quorum to begin with.
+    """
+    assessment = engine.assess(lab, start=start, with_scope=True)
+    weak = acceptance.weaknesses(assessment)
+    accepted = [result for result in weak if acceptance.is_accepted(lab, result.case)]
+    unaccepted = [result for result in weak if result not in accepted]
+    advice = _advice_by_case(lab, assessment if start is None else engine.assess(lab)) if unaccepted else {}
+    catalogue = catalogue_of(lab)
+
+    def failure(result: CaseResult) -> AssessedFailure:
+        return _failure(lab, result, catalogue[result.case.first], advice.get(result.case, ""))
+
+    hosts = {}
+    for result in assessment.results:
+        if result.case.first.kind is FailureKind.HOST and result.survives and result.worst.with_fate(VmFate.RESTARTED):
+            hosts[result.case.target] = failure(result)
+    unknown = f"the lab file sets {listed(ignored_keys)}, which a running lab ignores" if ignored_keys else ""
+    return AssessedDesign(
+        weaknesses=tuple(map(failure, unaccepted)),
+        accepted=tuple(map(failure, accepted)),
+        hosts=hosts,
+        needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
+        unknown=unknown,
+        notes=tuple(acceptance.unknown_names(lab)),
+    )
+
+
+def _depends_on_placement(result: CaseResult) -> bool:
+    return result.case.first.kind in (FailureKind.HOST, FailureKind.DRAIN)
+
+
+def _advice_by_case(lab: Lab, assessment: Assessment) -> Mapping[FailureCase, str]:
+    """Return the steps of the advice that help in each case."""
+    steps: dict[FailureCase, list[str]] = {}
+    for step in advise(lab, assessment).steps:
+        _, edits = commands(step)
+        text = step.title[0].lower() + step.title[1:] + (f" ({'; '.join(edits)})" if edits else "")
+        for result in (*step.improved, *step.fixed):
+            steps.setdefault(result.case, []).append(text)
+    return {case: ", and ".join(texts) for case, texts in steps.items()}
+
+
+def _failure(lab: Lab, result: CaseResult, actions: Sequence[Action], advice: str) -> AssessedFailure:
+    expected = describe_state(result)
+    if result.not_assessed:
+        expected = f"it cannot tell ({' '.join(result.not_assessed).rstrip('.')})"
+    elif result.depends:
+        expected += f" if {result.worst.condition}"
+    # What fails with a host must be gone before the others notice that the host is.
+    ordered = reversed(actions)
+    return AssessedFailure(
+        name=str(result.case),
+        prediction=_PREDICTIONS[result.verdict],
+        actions=tuple(map(_awaited, ordered)),
+        setup=tuple(map(_awaited, _setup(lab, result))),
+        expected=expected,
+        advice=advice,
+        downtime_s=result.worst.downtime.total,
+        targets=frozenset(_targets(result, actions)),
+    )
+
+
+def _awaited(action: Action) -> Action:
+    return replace(action, retry=True) if isinstance(action, Submit) else action
+
+
+def _setup(lab: Lab, result: CaseResult) -> Iterator[Action]:
+    """Yield the changes of NodeWeight that give the lead and the tie-breaking vote to the worst hosts."""
+    if result.survives or not result.depends:
+        return
+    condition = result.worst.condition
+    yield from make_leader(condition.leader, [node.name for node in lab.nodes if node.weight and not node.outside])
+    if condition.without_vote:
+        yield from take_vote(condition.without_vote)
+
+
+def _targets(result: CaseResult, actions: Sequence[Action]) -> Iterator[str]:
+    if _depends_on_placement(result):
+        yield result.case.target
+        if result.worst.quorum:  # these VMs have no other host
+            yield from (vm.name for vm in result.worst.vms if vm.reason is not None)
+        return
+    for action in actions:
+        if isinstance(action, KillProcess):
+            yield action.target
+        elif isinstance(action, CutLinks) and is_domain(action.target):
+            yield from (action.target, *action.links)
+
+
+def simulated_chaos(lab: Lab, plan: ChaosPlan) -> RunVerdict:
+    """Play `hvc chaos` in virtual time, and return the verdict. Raises as `run_chaos` does, and NoQuorum."""
+    lab = engine.placed(lab)
+    if plan.covers_design:
+        plan = replace(plan, design=assessed_design(lab))
+    return run_chaos(lab, plan)

@@ -1,0 +1,61 @@
+"""What `hvc assess` expects of a lab, in the form in which a chaos run puts it to the test.
+
+`analysis.assess.chaos` computes these values. A run only reads them, so it needs no analysis of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from model.scenario.actions import Action
+from runs.verdict.records import Prediction
+
+
+@dataclass(frozen=True, slots=True)
+class AssessedFailure:
+    """One failure that `hvc assess` counts.
+
+    Attributes:
+        name: The name that `hvc assess` prints, such as "site East".
+        actions: The faults that cause it, in the order in which to inject them.
+        setup: The operations that make it as harmful as it can be, such as giving the lead to the host that fails.
+        expected: What `hvc assess` expects, as a clause.
+        downtime_s: How long the VMs that return may need, at Windows Server's timing.
+        targets: The targets whose random faults would amount to this failure.
+    """
+
+    name: str
+    prediction: Prediction
+    actions: tuple[Action, ...]
+    setup: tuple[Action, ...] = ()
+    expected: str = ""
+    advice: str = ""
+    downtime_s: float = 0.0
+    targets: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class AssessedDesign:
+    """The failures of a lab that a default run must know about.
+
+    Attributes:
+        weaknesses: Those that the lab is not known to survive, and that its file does not accept.
+        accepted: The others that it is not known to survive.
+        hosts: The survived failure of each host that runs a group, by the host's name.
+        needs_placement: The answers hold only while the groups stay on their present hosts.
+        unknown: Why the running lab may differ from the design in its file, or "".
+        notes: What belongs next to the result.
+    """
+
+    weaknesses: tuple[AssessedFailure, ...] = ()
+    accepted: tuple[AssessedFailure, ...] = ()
+    hosts: Mapping[str, AssessedFailure] = field(default_factory=dict)
+    needs_placement: bool = False
+    unknown: str = ""
+    notes: tuple[str, ...] = ()
+
+    @property
+    def spared_targets(self) -> set[str]:
+        """The targets that no random fault may have."""
+        return set[str]().union(*(failure.targets for failure in (*self.weaknesses, *self.accepted)))
