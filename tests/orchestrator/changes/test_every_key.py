@@ -100,7 +100,7 @@ EXAMPLES: Final[dict[str, Document]] = {
     r"witness\.lun": {"kind": "disk", "lun": 1},
     r"witness\.kind": {"kind": "cloud"},
     r"witness\.path": {"path": "\\\\FS\\Witness"},
-    r"cluster\.accepted_failures": {"*": ["path A"]},
+    r"cluster\.accepted_failures": {"*": "path A"},
     r"witness\.runs_on": {"runs_on": "Web"},
     r"witness\.directory": {"directory": "."},
     r"witness\.account": {"kind": "cloud", "account": "account"},
