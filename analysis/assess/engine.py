@@ -24,6 +24,7 @@ from .cases import cases_of, catalogue_of, catalogue_of_case
 from .conditions import stages_of
 from .damage import NeedsSimulation
 from .failover import Failovers
+from .manual_groups import with_manual_groups_down
 from .orders.placement import HostLoss, with_known_hosts
 from .orders.search import never_short
 from .real_cluster import with_failed_parts
@@ -110,6 +111,7 @@ class Assessor:
             self._losses[case] = [tuple(run.losses) for run in computed]
         runs = computed or self._simulator.runs(case)
         result = result_of(case, [self._from_any_placement(run) for run in runs])
+        result = with_manual_groups_down(self._lab, self._start, result)
         if self.placement.floating and result.verdict is Verdict.DEPENDS:
             result = replace(result, assumptions=(*result.assumptions, ANY_HOST))
         if self._nested_nodes_float and result.worst.quorum and any(run.losses for run in runs):

@@ -106,7 +106,7 @@ def reported_problems(lab: LabState) -> list[HealthProblem]:
     found = problems(lab)
     for group in lab.cluster.groups:
         if group.desired_online and group.paused:
-            found.append(_lasts(group.name, "paused", f"resume it with `hvc guests resume {shlex.quote(group.name)}`"))
+            found.append(_lasts(group.name, "paused", f"resume it with `hvc power {shlex.quote(group.name)} resume`"))
     if lab.split_guests:
         text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
         found.append(HealthProblem("", text, needs_operator=True))

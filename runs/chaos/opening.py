@@ -104,13 +104,21 @@ class Opening:
             except Failure as error:
                 no_effect = error.text
             else:
-                if action.kind is op.Pause:
-                    return no_effect, ""
+                if isinstance(action, Submit) and isinstance(action.operation, op.Pause):
+                    return no_effect or await self._left_behind(action.operation.name), ""
             if no_effect:
                 return "", f"{describe_action(action)}: {no_effect}"
             for warning in self._hosts.not_emulated(action):
                 self._recorder.note(warning)
         return "", ""
+
+    async def _left_behind(self, host: str) -> str:
+        """Name the VMs that still run on a drained host, as unclustered ones do, or return ""."""
+        cluster = (await self._hosts.state()).cluster
+        names = [
+            group.name for group in cluster.groups if group.desired_online and cluster.node_name(group.owner) == host
+        ]
+        return f"{listed(names)} stayed on {host}" if names else ""
 
     async def _await_outcome(self, failure: AssessedFailure, *, is_refused: bool) -> list[str]:
         """Keep a failure in force for as long as the VMs may take to return. Return the clients that stay down."""

@@ -22,7 +22,7 @@ NOT_FOR_SESSIONS = (
 )  # fmt: skip
 WITHOUT_CMDLET = (
     "add vm --", "settings save", "down --purge", "security", "set network --help", "vhd cancel-move", "vhd release",
-    "heal --all", "pwsh", "up", "volume clean", "volume grow", "lun export", "get reservation",
+    "heal all guests", "heal --all", "pwsh", "up", "volume clean", "volume grow", "lun export", "get reservation",
     "add group NAME --type TYPE",  # each type of role has a cmdlet of its own
     "wipe", "vhd export", "vhd build", "set cluster", "exec", "connect", "cut", "vm restore", "get cluster -o yaml",
 )  # fmt: skip

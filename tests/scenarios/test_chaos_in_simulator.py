@@ -60,6 +60,10 @@ DEFECTS = {
         design(["", 'processor_vendor = "amd"'], [ON_H1], DISK, TWO_PATHS),
         "drain H1",
     ),
+    "a drain leaves an unclustered VM behind": (
+        design(["", ""], [ON_H1 + ", clustered = false"], DISK, TWO_PATHS),
+        "drain H1",
+    ),
     "two VMs overflow their other owner": (
         design(
             ["", "memory_mb = 1024", ""],
