@@ -77,6 +77,8 @@ class FaultWatcher:
         """Poll for the last time, if the watcher runs. Raises Failure."""
         if self._task is not None:
             await self._cancel()
+            if self._has_other_source:  # only the facts show a reset just before the end
+                await self._recorder.clusters[rec.HOSTS].read_facts()
             await self.poll()
 
     async def _cancel(self) -> None:
