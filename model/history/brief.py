@@ -59,6 +59,7 @@ _HEADLINES: Final = {
     "GROUP_MOVING": "{group} is moving to {target}",
     "GROUP_FAILED": "{group} stays failed",
     "VM_STOPPED": "{group} stopped on {node}",
+    "GUEST_STOPPED": "{group} was stopped ahead of the cluster",
     "WITNESS_REFUSED": "{node} did not get the witness",
     "PATH_UP": "Path {path} to the array is up",
     "PATH_DOWN": "Path {path} to the array is down",
