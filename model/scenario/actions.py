@@ -10,8 +10,17 @@ from model.cluster.definition import ClusterDefinition
 from model.operations import OPERATIONS, Operation, Ref
 from model.values import Value, replace
 
-from .faults import FAULTS, Fault, FaultLoss, StartProcess
+from .faults import FAULTS, Fault, FaultImpact, FaultLoss, StartProcess
 from .targets import LEADER, is_role
+
+_SEAMLESS: Final = (
+    op.SetDescription, op.SetParameter, op.RenameDisk, op.RenameVm, op.AddFaultDomain, op.RemoveFaultDomain,
+    op.SetGroupSet, op.RemoveGroupSet, op.RemoveAffinityRule, op.AddRole, op.RemoveRole, op.AddSwitch, op.AddDevice,
+    op.AddResource, op.AddDisk, op.RemoveDisk, op.AddVolume, op.RemoveVolume, op.GrowVolume, op.MoveCsv,
+    op.RedirectVolume, op.AddVhd, op.GrowVhd, op.MoveVhd, op.RemoveVhd, op.HoldDisk, op.ReleaseDisk, op.MoveStorage,
+    op.CancelMoveStorage, op.TakeCheckpoint, op.RenameCheckpoint, op.RemoveCheckpoint,
+)  # fmt: skip
+"""The operations during which every VM and role must keep serving."""
 
 
 class Submit(Value):
@@ -62,7 +71,15 @@ class Submit(Value):
 
     def takes_away(self, cluster: ClusterDefinition) -> FaultLoss:
         """Return the outage that the operation accounts for; see `Fault.takes_away`."""
-        return FaultLoss(group=self.operation.vm if isinstance(self.operation, op.Move) else "")
+        if isinstance(self.operation, _SEAMLESS):
+            return FaultLoss(FaultImpact.NONE)
+        match self.operation:
+            case op.Move(name) | op.RemoveVm(name) | op.RemoveGroup(name) | op.Offline(name):
+                return FaultLoss(group=name)
+            case op.PowerVm(name, action) if action != "start":  # a start may take the memory of other VMs
+                return FaultLoss(group=name)
+            case _:
+                return FaultLoss()
 
     def repair(self) -> Action | None:
         """Return what puts back into service what the operation takes out of it, or None."""

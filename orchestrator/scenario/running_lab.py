@@ -75,7 +75,8 @@ class RunningScenarioLab:
             await recorder.poll()  # the new owners must be known before a lost host returns
         began_s = self.clock.now_s()
         await self._inject(cluster, action)
-        recorder.record_step(action, cluster.driver.definition, age_s=self.clock.now_s() - began_s)
+        age_s = self.clock.now_s() - began_s
+        recorder.record_step(action, cluster.driver.definition, reply=cluster.injector.last_reply, age_s=age_s)
         if is_watched(action):
             await self._judged.watcher.poll()
         if isinstance(action, KillProcess) and recorder.timeline.began.criteria is not None:

@@ -22,7 +22,7 @@ from model.status import health
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.failovers import FailoverEnding
-from runs.verdict.records import HOSTS, ClientKind, RecoveryEnded
+from runs.verdict.records import HOSTS, RecoveryEnded
 from runs.verdict.timeline import FAILBACK
 
 from .attacks import Attack, AttackRound, aimed_at_vms
@@ -242,9 +242,7 @@ class Attacker:
             if attack.target in (LEADER, MINORITY):
                 text += f" ({', '.join(action.vms)})"
         self._recorder.say(text)
-        group = self._recorder.group(attack.loss.group)
-        # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
-        client = group.client if group is not None and group.kind is ClientKind.WRITER else ""
+        client = self._recorder.only_client(attack.loss)
         fault = self._recorder.begin_fault(
             attack.kind, text, attack.loss.impact, client=client, survivable=survivable, absent=absent
         )

@@ -18,8 +18,9 @@ from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.criteria import Criteria
-from model.scenario.faults import BreakVm, Fault, FaultImpact, RepairAll
+from model.scenario.faults import BreakVm, Fault, FaultImpact, FaultLoss, RepairAll
 from model.scenario.injection import GroupStop, owed_repairs, stop_in
+from model.scenario.replies import PollReply
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
 from runs.clock import Clock, ShownWait
@@ -88,6 +89,7 @@ class Recorder(ABC):
         self._progress = progress
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
+        self._replies: dict[int, PollReply] = {}  # by the number of the operation's fault
 
     # What each world provides
 
@@ -188,10 +190,13 @@ class Recorder(ABC):
         """Record a `FaultEnded` for the moment `age_s` ago."""
         self.history.add(rec.FaultEnded(number, no_effect, at_s=self.clock.now_s() - age_s))
 
-    def record_step(self, action: Action, cluster: ClusterDefinition, *, age_s: float = 0.0) -> None:
+    def record_step(
+        self, action: Action, cluster: ClusterDefinition, *, reply: PollReply | None = None, age_s: float = 0.0
+    ) -> None:
         """Record a fault or operation that was injected `age_s` ago, unless it shows in the state of the lab.
 
-        A fault with `owed_repairs` is in force until a later step makes those. Any other has ended.
+        A fault with `owed_repairs` is in force until a later step makes those. Any other has ended. The `reply`
+        of an operation is for `record_refusals`.
         """
         if isinstance(action, Fault):
             self._end_repaired_steps(action, cluster)
@@ -202,11 +207,28 @@ class Recorder(ABC):
         if isinstance(action, Submit):
             action = Submit(action.operation)  # how it was sent does not matter
         loss = action.takes_away(cluster)
-        number = self.begin_fault(action.category, describe_action(action), loss.impact, lun=loss.lun, age_s=age_s)
+        text = describe_action(action)
+        client = self.only_client(loss) if isinstance(action, Submit) else ""
+        number = self.begin_fault(action.category, text, loss.impact, client=client, lun=loss.lun, age_s=age_s)
+        if isinstance(action, Submit) and reply is not None:
+            self._replies[number] = reply
         if isinstance(action, Fault) and (repairs := owed_repairs(action, cluster)):
             self._unrepaired_steps[number] = set(repairs)
         else:
             self.end_fault(number)
+
+    def record_refusals(self) -> None:
+        """Record which operations the cluster has refused so far. They account for no outage."""
+        for number, poll in self._replies.items():
+            if (reply := poll()) is not None and reply.is_refusal:
+                at_s = self.timeline.faults[number].repaired_s
+                self.history.add(rec.FaultEnded(number, f"the request {reply}", refused=True, at_s=at_s))
+
+    def only_client(self, loss: FaultLoss) -> str:
+        """Return the one client that a loss can affect, or "" if it can affect others."""
+        group = self.group(loss.group)
+        # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
+        return group.client if group is not None and group.kind is rec.ClientKind.WRITER else ""
 
     def broken_vms(self, cluster: RecordedCluster, seen_broken: Iterable[str]) -> Iterator[VisibleFault]:
         """Yield the VMs that are broken. One that its fault keeps from starting stays so until it serves again."""

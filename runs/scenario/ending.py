@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from model.formats.wording import format_seconds, listed
+from model.scenario.faults import FaultImpact
 from runs.recording.recorder import POLL_S, Recorder
-from runs.verdict.records import RecoveryEnded, StepsEnded
+from runs.verdict.records import FaultBegan, RecoveryEnded, StepsEnded
 
 from .runner import ScenarioRunner
 
@@ -19,6 +20,7 @@ async def end_steps(
     `watch` records the faults that have ended. Raises Failure if the lab cannot be reached.
     """
     clock = recorder.clock
+    recorder.record_refusals()
     recorder.history.add(StepsEnded(steps, problem, at_s=clock.now_s()))
     if problem:
         return problem
@@ -35,12 +37,25 @@ async def _until_failed_over(recorder: Recorder) -> None:
     """Wait for the failovers that are owed, because the repair would hide one that does not happen."""
     began_s = recorder.clock.now_s()
     await recorder.poll()
-    in_force = [fault.began.text for fault in recorder.timeline.active_faults()]
-    is_owed = bool(recorder.pending_failovers())
+    faults = (fault.began for fault in recorder.timeline.active_faults())
+    in_force = [fault for fault in faults if fault.impact is not FaultImpact.LASTING]
+    await _until_noticed(recorder, in_force)
     await recorder.until_failed_over()
     waited_s = recorder.clock.now_s() - began_s
-    if in_force and is_owed and waited_s > POLL_S:
+    if in_force and waited_s > 2 * POLL_S:
+        names = listed([fault.text for fault in in_force])
         recorder.note(
-            f"no step has repaired {listed(in_force)}, so the repair waited {format_seconds(round(waited_s, 1))} for "
-            "the failover; to repair it sooner, add a `repair` step"
+            f"no step has repaired {names}, so the repair waited {format_seconds(round(waited_s, 1))} for its effects "
+            "and any failover; to repair it sooner, add a `repair` step"
         )
+
+
+async def _until_noticed(recorder: Recorder, faults: Sequence[FaultBegan]) -> None:
+    """Wait until faults have had the time to cost a host, as a cut does only after a timeout.
+
+    The wait ends early once no failover is possible, because it would then only prolong the outage.
+    """
+    noticed_s = max((fault.at_s + (fault.onset_s or 0.0) for fault in faults), default=0.0)
+    clusters = recorder.timeline.clusters.values()
+    while recorder.clock.now_s() < noticed_s and not any(cluster.is_blocked for cluster in clusters):
+        await recorder.clock.sleep(POLL_S)

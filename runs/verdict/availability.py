@@ -109,7 +109,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
         first = unfinished[0]
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
-        if first.period.seconds > first.allowed_s:
+        if not _stayed_down(timeline, first):
             remedy = "it kept serving there, so kill that host to see a failover"
         text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
         return CheckResult(FAILS_OVER, outcome, text, remedy)
@@ -153,13 +153,18 @@ def _design_flaws(timeline: RunTimeline) -> list[str]:
     return flaws
 
 
+def _stayed_down(timeline: RunTimeline, failover: OwedFailover) -> bool:
+    """Return True if the client was unserved when the failover was last owed."""
+    end_s = min(failover.end_s, timeline.end_s)
+    return any(gap.begin_s < end_s <= gap.end_s + NOTICE_S for gap in timeline.clients[failover.client].all_gaps)
+
+
 def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckResult | None:
     stats = timeline.clients[failover.client]
     down_s = failover.down_s(stats)
     period = Gap(failover.begin_s, min(failover.end_s, timeline.end_s))
     problem = CheckResult(FAILS_OVER, FAILED, "", client=failover.client, period=period)
-    stayed_down = any(gap.begin_s < period.end_s <= gap.end_s + NOTICE_S for gap in stats.all_gaps)
-    has_suffered = failover.ending is FailoverEnding.LEFT_OFFLINE or (down_s > 0 and stayed_down)
+    has_suffered = failover.ending is FailoverEnding.LEFT_OFFLINE or (down_s > 0 and _stayed_down(timeline, failover))
     if has_suffered and (reason := failover.impossible(timeline.end_s)):
         what = "run" if failover.displaced else "fail over"
         return replace(problem, text=f"{failover.client} cannot {what} while {failover.loss}: {reason}")
@@ -262,7 +267,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
         began = fault.began
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
-        if is_harmless or not timeline.can_affect(began, client):
+        if is_harmless or fault.refused or not timeline.can_affect(began, client):
             continue
         reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s

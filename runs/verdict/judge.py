@@ -144,7 +144,7 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
 
 
 def _context(history: Iterable[HistoryRecord], timeline: RunTimeline, check: CheckResult) -> FailureContext:
-    period = check.period or Gap(timeline.begin_s, timeline.end_s)
+    period = check.period or Gap(min(timeline.fault_times_s(), default=timeline.begin_s), timeline.end_s)
     period = Gap(period.begin_s - NOTICE_S, period.end_s + NOTICE_S)
 
     def timed(at_s: float, text: str) -> str:

@@ -341,10 +341,14 @@ class FailureTried(_Record):
 
 
 class FaultEnded(_Record):
-    """A fault was repaired, or needs no repair. `no_effect` says why it did not take effect, if it did not."""
+    """A fault was repaired, or needs no repair. `no_effect` says why it did not take effect, if it did not.
+
+    An operation ends a second time, at the same `at_s`, if the cluster turns out to have `refused` it.
+    """
 
     fault: int
     no_effect: str = ""
+    refused: bool = False
 
 
 class RecoveryEnded(_Record):

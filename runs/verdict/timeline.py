@@ -39,6 +39,7 @@ class FaultPeriod:
     repaired_s: float = math.inf
     recovered_s: float = math.inf
     no_effect: str = ""
+    refused: bool = False
 
     @property
     def period(self) -> Gap:
@@ -186,6 +187,7 @@ class RunTimeline:
         fault = self.faults[record.fault]
         fault.repaired_s = record.at_s
         fault.no_effect = record.no_effect
+        fault.refused = record.refused
         if fault.began.kind == BROKEN_VM and (cluster := self.cluster_of(fault.began.client)) is not None:
             cluster.broken.discard(fault.began.client)
 
@@ -364,7 +366,8 @@ class RunTimeline:
 
     def causes(self, client: str, gap: Gap) -> list[FaultPeriod]:
         """Return the faults to blame for a gap. Those that were repaired before it count only if there is no other."""
-        during = [fault for fault in self.faults_during(gap) if self.can_affect(fault.began, client)]
+        started = (fault for fault in self.faults_during(gap) if not fault.refused)
+        during = [fault for fault in started if self.can_affect(fault.began, client)]
         roots = [fault for fault in during if not self._is_consequence(fault.began)] or during
         in_force = [fault for fault in roots if fault.repaired_s >= gap.begin_s - NOTICE_S]
         suspects = in_force or roots

@@ -17,6 +17,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action
 from model.scenario.injection import GroupStop
 from model.scenario.nested import targets_nested
+from model.scenario.replies import PollReply
 from model.status import health, served
 from runs.clock import run_in_virtual_time
 from runs.recording.array import RecordedArray
@@ -119,13 +120,17 @@ class SimulatedRecorder(Recorder):
     # Faults
 
     @contextlib.contextmanager
-    def injecting(self, action: Action) -> Iterator[None]:
-        """Record the fault or operation that the block injects, unless the block raises."""
+    def injecting(self, action: Action, last_reply: Callable[[], PollReply] | None = None) -> Iterator[None]:
+        """Record the fault or operation that the block injects, unless the block raises.
+
+        `last_reply` is called after the block, for the reply to its operation.
+        """
         run_in_virtual_time(self.read_back_before(action))
         yield
         if self._watches_faults:
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
-            self.record_step(action, next((cluster for cluster in nested if targets_nested(action, cluster)), hosts))
+            target = next((cluster for cluster in nested if targets_nested(action, cluster)), hosts)
+            self.record_step(action, target, reply=None if last_reply is None else last_reply())
         self._watch_faults()
 
     def _watch_faults(self) -> None:

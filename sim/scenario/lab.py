@@ -93,12 +93,13 @@ class SimulatedScenarioLab:
         An operation goes to `cluster` if that is given, because one such as `set_cluster` names no cluster.
         """
         world = self.world
+        recorder = self.recorder
         self._wait_for_operations(action)
         end_us = self._deadline(0 if self._scenario.timed else ROLE_TIMEOUT_S)
         while True:
             before = world.fault_state()
             try:
-                with nullcontext() if self.recorder is None else self.recorder.injecting(action):
+                with nullcontext() if recorder is None else recorder.injecting(action, lambda: world.last_reply):
                     self.performed.append(ScheduledAction(world.now, world.inject(action, cluster)))
                 break
             except NoSuchTarget as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -9,8 +10,9 @@ import pytest
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER
-from runs.verdict.check import FAILED, INCONCLUSIVE
-from runs.verdict.judge import RunVerdict
+from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
+from runs.verdict.judge import RunVerdict, judge
+from runs.verdict.records import FaultBegan, HistoryRecord
 from sim.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
 
@@ -351,3 +353,65 @@ def test_expectation_does_not_silently_turn_off_the_check_of_failovers() -> None
     """)
     assert verdict.problems == []
     assert f"not checked: {FAILS_OVER}" in verdict.headline
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        '{ do = "cut", target = "HyperV-1", links = "bus" }',
+        '{ do = "cut", target = "HyperV-1", links = "bus:A" }, { do = "cut", target = "HyperV-1", links = "bus:B" }',
+        '{ do = "partition", side = ["HyperV-1"] }',
+        '{ do = "kill", target = "HyperV-2", wait_s = 30 }, { do = "start", target = "HyperV-2", wait_s = 30 }, '
+        '{ do = "cut", target = "HyperV-1", links = "bus", wait_s = 1 }',
+    ],
+)
+def test_last_fault_is_not_repaired_before_the_cluster_can_notice_it(steps: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 2, vm.D1 = {{ possible = [1] }} }}
+        step = [{steps}]
+    """)
+    assert (verdict.problems[0].name, verdict.problems[0].outcome) == (FAILS_OVER, FAILED)
+    assert verdict.problems[0].client == "D1"
+
+
+def judge_without_network_cuts(history: Iterable[HistoryRecord]) -> RunVerdict:
+    """Return the verdict as if the cuts of the VMs' network had been outages of an unknown cause."""
+    hidden = {record.fault for record in history if isinstance(record, FaultBegan) and record.kind == "cut-network"}
+    assert hidden
+    return judge([record for record in history if getattr(record, "fault", 0) not in hidden])
+
+
+@pytest.mark.parametrize(
+    ("step", "outcome"),
+    [
+        ('do = "set_description", group = "D1", text = "Orders"', FAILED),
+        ('do = "take_checkpoint", vm = "D1", name = "first"', FAILED),
+        ('do = "restore_checkpoint", vm = "D1", name = "missing", reply = "unknown-checkpoint"', FAILED),
+        ('do = "power_vm", vm = "D2", action = "reset"', FAILED),
+        ('do = "power_vm", vm = "D1", action = "reset"', PASSED),
+    ],
+)
+def test_operation_accounts_only_for_the_outages_that_it_can_cause(
+    step: str, outcome: JunitOutcome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("runs.recording.recorder.judge", judge_without_network_cuts)
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 2, owners = [1, 2] }}
+        verdict = {{ time_scale = 1.0 }}
+        step = [
+            {{ do = "cut", target = "HyperV-3", links = "bus:A" }},
+            {{ {step}, wait_s = 10 }},
+            {{ do = "cut", target = "HyperV-1", links = "network", wait_s = 10 }},
+            {{ do = "heal", target = "HyperV-1", links = "network", wait_s = 10 }},
+        ]
+    """)
+    assert next(check.outcome for check in verdict.checks if check.name == ACCOUNTED) is outcome
+
+
+def test_refused_request_is_no_fault_that_took_effect() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1 }
+        step = [{ do = "restore_checkpoint", vm = "D1", name = "missing", reply = "unknown-checkpoint" }]
+    """)
+    assert verdict.problems == []
+    assert [fault.refused for fault in verdict.timeline.root_faults()] == [True]
