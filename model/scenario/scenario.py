@@ -91,6 +91,12 @@ class Expectation:
     answered: bool = False
     logged: tuple[int, ...] = ()
 
+    @property
+    def is_steady_state(self) -> bool:
+        """True if it only says that all is well, which is also so before a step has had any effect."""
+        others = replace(self, online=(), stayed=(), served=(), healthy=False, answered=False)
+        return others in (Expectation(self.within_s), Expectation(self.within_s, node=self.node, state="UP"))
+
 
 @dataclass(frozen=True, slots=True)
 class ScenarioStep:

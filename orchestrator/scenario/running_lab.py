@@ -20,6 +20,7 @@ from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.recording.judged_run import JudgedRun
 from orchestrator.waiting import RealClock, waiting_for
 from runs.clock import Clock, ShownWait
+from runs.recording.conditions import onset_s
 from runs.recording.visible_faults import is_watched
 from runs.scenario.lab import FindProblems, Injection
 
@@ -53,6 +54,10 @@ class RunningScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self._clusters))
+
+    @property
+    def onset_s(self) -> float:
+        return max(onset_s(cluster.driver.definition) for cluster in self._clusters)
 
     async def inject(self, action: Action) -> Injection:
         nested = (cluster for cluster in self._clusters[1:] if targets_nested(action, cluster.driver.definition))
@@ -98,10 +103,10 @@ class RunningScenarioLab:
         needs_guests = expect.served or expect.healthy
         return SLACK_S + (await boot_allowance_s(self._clusters[0].driver) if needs_guests else 0.0)
 
-    async def problem(self, find: FindProblems, *, wait: bool) -> str:
+    async def problem(self, find: FindProblems, *, wait: bool, at_least_s: float = 0.0) -> str:
         for cluster in self._clusters:
             if wait:
-                limit_s = await stretched(HEALTHY_S, cluster)
+                limit_s = max(at_least_s, await stretched(HEALTHY_S, cluster))
                 try:
                     await cluster.observer.until(
                         lambda now: not find(now.lab_state()), "a healthy lab", limit_s, clients=True

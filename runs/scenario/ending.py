@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from model.formats.wording import format_seconds, listed
 from model.scenario.faults import FaultImpact
+from runs.recording.conditions import MARGIN_S
 from runs.recording.recorder import POLL_S, Recorder
 from runs.verdict.records import FaultBegan, RecoveryEnded, StepsEnded
 
@@ -24,11 +25,15 @@ async def end_steps(
     recorder.history.add(StepsEnded(steps, problem, at_s=clock.now_s()))
     if problem:
         return problem
-    if recorder.timeline.began.criteria is not None:
+    criteria = recorder.timeline.began.criteria
+    if criteria is not None:
         await _until_failed_over(recorder)
     repaired_s = clock.now_s()
-    problem = await runner.recover()
+    max_recovery_s = None if criteria is None else criteria.max_recovery_s
+    problem = await runner.recover(max_recovery_s or 0.0)
     await watch()
+    if criteria is not None and not problem:
+        await recorder.until_served(MARGIN_S)  # the faults account for each gap until its client's next request
     recorder.history.add(RecoveryEnded(repaired_s, (problem,) if problem else (), at_s=clock.now_s()))
     return problem
 

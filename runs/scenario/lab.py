@@ -55,6 +55,11 @@ class ScenarioLab(Protocol):
         """The repairs that its injectors still owe. The lab can be healthy without them, as with a paused VM."""
         ...
 
+    @property
+    def onset_s(self) -> float:
+        """How long a fault may take to affect a VM, on `clock`."""
+        ...
+
     async def inject(self, action: Action) -> Injection:
         """Inject a fault or send an operation. Raises Failure, with NOT_FOUND if there is nothing to act on."""
         ...
@@ -67,8 +72,11 @@ class ScenarioLab(Protocol):
         """Return how much longer than the scenario says this lab may take to meet an expectation."""
         ...
 
-    async def problem(self, find: FindProblems, *, wait: bool) -> str:
-        """Describe what `find` holds against a cluster, or return "". With `wait`, first let the lab recover."""
+    async def problem(self, find: FindProblems, *, wait: bool, at_least_s: float = 0.0) -> str:
+        """Describe what `find` holds against a cluster, or return "".
+
+        With `wait`, first let the lab recover, for its usual time or for `at_least_s` on `clock`.
+        """
         ...
 
     def waiting_for(self, goal: str) -> AbstractContextManager[ShownWait]:

@@ -34,6 +34,7 @@ class ScenarioRunner:
         self._remembered = Observation()
         self._replies = ExpectedReplies()
         self._other_side: tuple[str, ...] = ()
+        self._noticed_us = 0  # when the cluster has had the time to notice every fault so far
         self._damaged_nodes: set[str] = set()
         self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
 
@@ -67,19 +68,27 @@ class ScenarioRunner:
                     raise
                 return f"step {number}: {error.text}"
         await self._sleep_until(self._now_us() + self._duration_us(step.wait_s))
-        if step.expect is None or not (missing := await self._unmet_in_time(step.expect, number)):
+        expect = step.expect
+        if expect is None:
             return ""
-        what = "did not hold" if step.expect.hold else f"was not seen within {step.expect.within_s:g} s"
-        return f"step {number} {what}: {missing}"
+        if missing := await self._unmet_in_time(expect, number):
+            what = "did not hold" if expect.hold else f"was not seen within {expect.within_s:g} s"
+            return f"step {number} {what}: {missing}"
+        if not (expect.hold or expect.is_steady_state):  # it has waited for an effect
+            self._noticed_us = 0
+        return ""
 
-    async def recover(self) -> str:
-        """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or ""."""
+    async def recover(self, at_least_s: float = 0.0) -> str:
+        """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or "".
+
+        The wait may take `at_least_s` on the lab's clock, if that is longer than usual.
+        """
         lab = self._lab
         if lab.owed_repairs or await lab.problem(self._repairable_problems, wait=False):
             await lab.inject(RepairAll())
             for name in sorted(self._stopped_nodes):
                 await lab.inject(Submit(op.PowerVm(name, "start"), retry=True))
-            if problem := await lab.problem(self._repairable_problems, wait=True):
+            if problem := await lab.problem(self._repairable_problems, wait=True, at_least_s=at_least_s):
                 return problem
         if lab.owed_repairs:  # they needed the quorum or the array that has only now returned
             await lab.inject(RepairAll())
@@ -102,6 +111,10 @@ class ScenarioRunner:
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
             why = " (the simulator has none)" if action == KillProcess(ORCHESTRATOR) else ""
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}{why}")
+        if isinstance(action, Fault) and action.IS_REPAIR:
+            self._noticed_us = 0
+        elif isinstance(action, Fault) and injection.changed:
+            self._noticed_us = self._now_us() + round(self._lab.onset_s * US_PER_S)
         self._follow_guest_nodes(action)
 
     def _follow_guest_nodes(self, action: Action) -> None:
@@ -113,11 +126,15 @@ class ScenarioRunner:
             self._stopped_nodes.update(name for name in guest_nodes if name.lower() == stop.group.lower())
 
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
-        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
+        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is.
+
+        That all is well counts only once the earlier steps have had the time to take effect.
+        """
         lab = self._lab
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
+        watch_until_us = end_us if expect.is_steady_state else 0
         if not expect.hold:
             end_us += round(await lab.slack_s(expect) * US_PER_S)
         with lab.waiting_for(f"the expectation of step {number}") as wait:
@@ -125,7 +142,11 @@ class ScenarioRunner:
                 unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
                 seen = replace(await lab.observe(expect), unanswered=unanswered)
                 wait.reason = unmet(expect, seen, self._remembered)
-                is_decided = bool(wait.reason) == expect.hold
+                if wait.reason:  # an effect has shown, so from now on a good observation is a recovery
+                    watch_until_us = 0
+                may_get_worse = bool(unanswered) or self._now_us() < self._noticed_us
+                is_premature = may_get_worse and self._now_us() < watch_until_us
+                is_decided = bool(wait.reason) == expect.hold and not is_premature
                 if is_decided or self._now_us() >= end_us or self._replies.problem():
                     return wait.reason
                 await self._sleep_until(min(end_us, self._now_us() + round(lab.poll_s * US_PER_S)))

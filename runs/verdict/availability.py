@@ -344,7 +344,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:
-    """Pass if every wait for a healthy lab has succeeded."""
+    """Pass if every wait for a healthy lab has succeeded, and no recovery has exceeded `max_recovery_s`."""
     for recovery in timeline.recoveries:
         if recovery.problems:
             period = Gap(recovery.since_s, recovery.at_s)
@@ -353,5 +353,31 @@ def check_recovery(timeline: RunTimeline) -> CheckResult:
             text = f"{period.seconds:.0f} s after the repair of {names}: {summarize(recovery.problems)}"
             problem = CheckResult(RECOVERS, FAILED, text, period=period)
             return _too_busy(problem) if period.covered_s(timeline.stalls) > period.seconds / 2 else problem
+    criteria = timeline.began.criteria
+    limit_s = None if criteria is None else criteria.max_recovery_s
+    if limit_s is not None and (problems := list(_slow_recoveries(timeline, limit_s))):
+        return worst_of(problems)
+    if not timeline.recoveries:
+        return CheckResult(RECOVERS, PASSED, f"no outage lasted for {limit_s:g} s after a repair")
     longest_s = max(recovery.at_s - recovery.since_s for recovery in timeline.recoveries)
     return CheckResult(RECOVERS, PASSED, f"healthy within {format_seconds(longest_s)}")
+
+
+def _slow_recoveries(timeline: RunTimeline, limit_s: float) -> Iterator[CheckResult]:
+    """Yield a result for each wait for health, and each outage after its last repair, that exceeds a limit."""
+    found = [("", Gap(recovery.since_s, recovery.at_s)) for recovery in timeline.recoveries]
+    for client, gap in timeline.gaps():
+        if client != APPLICATION:
+            found += [(client, period) for period in timeline.periods_after_repairs(client, gap)]
+    interval_s = max((stats.interval_s for stats in timeline.clients.values()), default=0.0)
+    for client, period in found:
+        if period.seconds <= limit_s:
+            continue
+        what = f"{client} was still down" if client else "the lab was healthy only"
+        text = f"{what} {format_seconds(period.seconds)} after a repair; the limit is {limit_s:g} s"
+        problem = CheckResult(RECOVERS, FAILED, text, client=client, period=period)
+        if period.seconds - interval_s <= limit_s:
+            problem = _too_few_requests(problem, interval_s)
+        elif period.seconds - period.covered_s(timeline.stalls) <= limit_s:
+            problem = _too_busy(problem)
+        yield problem

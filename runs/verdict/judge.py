@@ -126,9 +126,12 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
         yield maintenance
     if timeline.steps is not None:
         yield conduct.check_steps(timeline.steps)
-    if timeline.recoveries:
+    if timeline.recoveries or (criteria is not None and criteria.max_recovery_s is not None):
         yield availability.check_recovery(timeline)
     served = availability.check_served(timeline)
+    has_failed_step = timeline.steps is not None and bool(timeline.steps.problem)
+    if served.outcome is FAILED and has_failed_step and timeline.active_faults():
+        served = CheckResult(served.name, NOT_CHECKED, "the run ended at the failed step, with faults still in force")
     yield availability.unless_cut_off(timeline, served) if served.outcome is FAILED else served
     yield conduct.check_faults(timeline)
     if timeline.planned_faults:

@@ -373,6 +373,21 @@ class RunTimeline:
         suspects = in_force or roots
         return [fault for fault in suspects if fault.began.impact is not FaultImpact.NONE] or suspects
 
+    def periods_after_repairs(self, client: str, gap: Gap) -> list[Gap]:
+        """Return the parts of a gap that follow a repair, and in which no fault that harms the client is in force."""
+        faults = [fault for fault in self.causes(client, gap) if fault.began.impact is not FaultImpact.NONE]
+        during = [fault for fault in self.faults_during(gap) if self.can_affect(fault.began, client)]
+        lasting = [fault for fault in during if fault.began.impact is FaultImpact.LASTING]
+        periods = []
+        repaired_s = -math.inf
+        for fault in sorted((*faults, *lasting), key=lambda fault: fault.began.at_s):
+            if gap.begin_s <= repaired_s < fault.began.at_s:
+                periods.append(Gap(repaired_s, fault.began.at_s))
+            repaired_s = max(repaired_s, fault.repaired_s)
+        if -math.inf < repaired_s < gap.end_s:
+            periods.append(Gap(max(repaired_s, gap.begin_s), gap.end_s))
+        return periods
+
     def downtime_s(self, fault: FaultPeriod) -> float:
         """Return the longest gap of any client during a fault and, until another is in force, the recovery."""
         later = (other.began.at_s for other in self.root_faults() if other.repaired_s > fault.repaired_s)

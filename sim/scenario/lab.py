@@ -17,6 +17,7 @@ from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
 from model.values import replace
 from runs.clock import Clock, ShownWait
+from runs.recording.conditions import onset_s
 from runs.scenario.lab import FindProblems, Injection
 from sim.checkers.lab_state import checked_state
 from sim.faults.injector import NoSuchTarget, NotElected
@@ -54,6 +55,10 @@ class SimulatedScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self.world.clusters))
+
+    @property
+    def onset_s(self) -> float:
+        return max(onset_s(cluster.world.definition) for cluster in self.world.clusters)
 
     def now_s(self) -> float:
         return self.world.now / US_PER_S
@@ -125,14 +130,15 @@ class SimulatedScenarioLab:
     async def slack_s(self, expect: Expectation) -> float:
         return 0.0
 
-    async def problem(self, find: FindProblems, *, wait: bool) -> str:
+    async def problem(self, find: FindProblems, *, wait: bool, at_least_s: float = 0.0) -> str:
         def describe() -> str:
             found: list[str] = []
             for cluster in self.world.clusters:
                 found += find(checked_state(cluster.world, self.world.run_until))
             return summarize(found)
 
-        return self._while(describe, self._deadline(OPERATION_TIMEOUT_S if wait else 0))
+        limit_s = max(OPERATION_TIMEOUT_S, at_least_s / self.time_scale)
+        return self._while(describe, self._deadline(limit_s if wait else 0))
 
     def waiting_for(self, goal: str) -> AbstractContextManager[ShownWait]:
         return nullcontext(self)  # nobody waits for virtual time

@@ -9,8 +9,9 @@ import pytest
 
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
-from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
+from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.records import FaultBegan, HistoryRecord
 from sim.scenario.run import run
@@ -186,6 +187,15 @@ FILES = {
         verdict = { max_downtime_s = 1.2, time_scale = 0.1 }
         lab = { nodes = 3, vms = 1, owners = [1] }
         step = [{ do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 30 }]
+    """,
+    "recovery may take as long as its limit": """
+        verdict = { max_recovery_s = 30 }
+        lab = { nodes = 3, vms = 1, vm.D1 = { boot_delay_ms = 20_000 } }
+        step = [{ do = "kill", target = "all", wait_s = 20 }]
+    """,
+    "volume accounts for the gap until the next request": """
+        lab = { volumes = 1 }
+        step = [{ do = "offline_volume", volume = "Volume1", force = true, retry = true, wait_s = 20 }]
     """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
@@ -415,3 +425,31 @@ def test_refused_request_is_no_fault_that_took_effect() -> None:
     """)
     assert verdict.problems == []
     assert [fault.refused for fault in verdict.timeline.root_faults()] == [True]
+
+
+@pytest.mark.parametrize("repair", ["", '{ do = "repair", wait_s = 200 }'])
+@pytest.mark.parametrize(("limit_s", "problems"), [(30, [(RECOVERS, FAILED)]), (100, [])])
+def test_slow_recovery_fails_its_limit(repair: str, limit_s: int, problems: list[tuple[str, JunitOutcome]]) -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_recovery_s = {limit_s}, time_scale = 1.0 }}
+        lab = {{ nodes = 3, vms = 1, vm.D1 = {{ boot_delay_ms = 60_000 }} }}
+        step = [{{ do = "kill", target = "all", wait_s = 200 }}, {repair}]
+    """)
+    assert [(check.name, check.outcome) for check in verdict.problems] == problems
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        '{ do = "fill_volume", volume = "Volume1", expect = { within_s = 20, healthy = true } }',
+        '{ do = "cut", target = "HyperV-1", links = "bus", expect = { within_s = 60, healthy = true } }',
+        '{ do = "cut", target = "HyperV-1", links = "bus" }, { expect = { within_s = 60, served = "all" } }',
+        '{ do = "partition", side = ["HyperV-1"], expect = { within_s = 60, node = "HyperV-1", state = "UP" } }',
+    ],
+)
+def test_expectation_is_not_met_before_its_step_has_taken_effect(steps: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1, volumes = 1, vm.D1 = {{ possible = [1] }} }}
+        step = [{steps}]
+    """)
+    assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
