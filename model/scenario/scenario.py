@@ -93,9 +93,11 @@ class Expectation:
 
     @property
     def is_steady_state(self) -> bool:
-        """True if it only says that all is well, which is also so before a step has had any effect."""
-        others = replace(self, online=(), stayed=(), served=(), healthy=False, answered=False)
-        return others in (Expectation(self.within_s), Expectation(self.within_s, node=self.node, state="UP"))
+        """True if it names no change, and so can be true before a step has had any effect."""
+        changes = (self.moved, self.restarted, self.down, self.unserved, self.refused, self.logged)
+        if any(changes) or self.migration or self.storage_migration or self.state not in ("", "UP"):
+            return False
+        return any((self.healthy, self.served, self.online, self.stayed, self.not_on, self.witness, self.node))
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,7 +243,7 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
             if before is None:
                 return f"{name} did not exist at the last `remember`"
             if group.fencing_token <= before.fencing_token or (group.owner != before.owner) is not elsewhere:
-                return f"{name} was {before} and is {group}"
+                return f"{name} has not {'moved' if elsewhere else 'restarted'}: it was {before} and is {group}"
             if seen.running.get(name, ()) != (group.owner,):
                 return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"
     for name in _names(expect.down, seen) if seen.nodes else ():

@@ -20,7 +20,6 @@ from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.recording.judged_run import JudgedRun
 from orchestrator.waiting import RealClock, waiting_for
 from runs.clock import Clock, ShownWait
-from runs.recording.conditions import onset_s
 from runs.recording.visible_faults import is_watched
 from runs.scenario.lab import FindProblems, Injection
 
@@ -54,10 +53,6 @@ class RunningScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self._clusters))
-
-    @property
-    def onset_s(self) -> float:
-        return max(onset_s(cluster.driver.definition) for cluster in self._clusters)
 
     async def inject(self, action: Action) -> Injection:
         nested = (cluster for cluster in self._clusters[1:] if targets_nested(action, cluster.driver.definition))

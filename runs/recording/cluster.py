@@ -11,17 +11,23 @@ from runs.clock import Clock
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
 
-from .conditions import GroupConditions, lost_hosts, why_blocked
+from .conditions import GroupConditions, lost_hosts, onset_s, why_blocked
 from .groups import FollowedGroups
 
 
 class RecordedCluster:
-    """One cluster of a run. `conditions` has the latest condition of each client's group."""
+    """One cluster of a run.
+
+    Attributes:
+        conditions: The latest condition of each client's group.
+        onset_s: How long a fault may take to affect a VM, at the cluster's latest timing.
+    """
 
     def __init__(self, number: int, clients: FollowedGroups, history: RunHistory, clock: Clock) -> None:
         self.number = number
         self.clients = clients
         self.conditions: dict[str, rec.GroupCondition] = {}
+        self.onset_s = 0.0
         self._history = history
         self._clock = clock
         self._recorded: tuple[bool, dict[str, str], str] | None = None
@@ -31,6 +37,7 @@ class RecordedCluster:
     ) -> None:
         """Record what has changed. `extra_s` gives the time that a group needs besides the cluster's timers."""
         cluster = lab.cluster
+        self.onset_s = onset_s(cluster.definition)
         changed = {}
         if cluster.quorum:  # otherwise the database may be outdated
             conditions = GroupConditions(cluster)

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from model.formats.wording import format_seconds, listed
-from model.scenario.faults import FaultImpact
+from model.operations import Offline
 from runs.recording.conditions import MARGIN_S
 from runs.recording.recorder import POLL_S, Recorder
 from runs.verdict.records import FaultBegan, RecoveryEnded, StepsEnded
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE
 
 from .runner import ScenarioRunner
+
+_NOT_REPAIRED: Final = (BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, Offline.NAME)
+"""The kinds of fault that the last repair does not end by itself."""
 
 
 async def end_steps(
@@ -26,7 +31,7 @@ async def end_steps(
     if problem:
         return problem
     criteria = recorder.timeline.began.criteria
-    if criteria is not None:
+    if criteria is not None or runner.ends_with_fault:
         await _until_failed_over(recorder)
     repaired_s = clock.now_s()
     max_recovery_s = None if criteria is None else criteria.max_recovery_s
@@ -43,7 +48,7 @@ async def _until_failed_over(recorder: Recorder) -> None:
     began_s = recorder.clock.now_s()
     await recorder.poll()
     faults = (fault.began for fault in recorder.timeline.active_faults())
-    in_force = [fault for fault in faults if fault.impact is not FaultImpact.LASTING]
+    in_force = [fault for fault in faults if fault.kind not in _NOT_REPAIRED]
     await _until_noticed(recorder, in_force)
     await recorder.until_failed_over()
     waited_s = recorder.clock.now_s() - began_s
@@ -56,11 +61,14 @@ async def _until_failed_over(recorder: Recorder) -> None:
 
 
 async def _until_noticed(recorder: Recorder, faults: Sequence[FaultBegan]) -> None:
-    """Wait until faults have had the time to cost a host, as a cut does only after a timeout.
+    """Wait until faults have had the time to cost a host, and the cluster the time to move that host's groups.
 
-    The wait ends early once no failover is possible, because it would then only prolong the outage.
+    A cut takes effect only after a timeout, and the VMs of an isolated host may serve for their resiliency period.
     """
-    noticed_s = max((fault.at_s + (fault.onset_s or 0.0) for fault in faults), default=0.0)
-    clusters = recorder.timeline.clusters.values()
-    while recorder.clock.now_s() < noticed_s and not any(cluster.is_blocked for cluster in clusters):
-        await recorder.clock.sleep(POLL_S)
+    if not faults:
+        return
+    clock = recorder.clock
+    longest_s = max(cluster.onset_s for cluster in recorder.clusters)
+    noticed_s = max(fault.at_s for fault in faults) + longest_s
+    while clock.now_s() < max([noticed_s, *(owed.begin_s + owed.allowed_s for owed in recorder.pending_failovers())]):
+        await clock.sleep(POLL_S)

@@ -55,11 +55,6 @@ class ScenarioLab(Protocol):
         """The repairs that its injectors still owe. The lab can be healthy without them, as with a paused VM."""
         ...
 
-    @property
-    def onset_s(self) -> float:
-        """How long a fault may take to affect a VM, on `clock`."""
-        ...
-
     async def inject(self, action: Action) -> Injection:
         """Inject a fault or send an operation. Raises Failure, with NOT_FOUND if there is nothing to act on."""
         ...

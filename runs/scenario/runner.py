@@ -34,9 +34,14 @@ class ScenarioRunner:
         self._remembered = Observation()
         self._replies = ExpectedReplies()
         self._other_side: tuple[str, ...] = ()
-        self._noticed_us = 0  # when the cluster has had the time to notice every fault so far
+        self._new_faults = 0  # since the last expectation, less the repairs
         self._damaged_nodes: set[str] = set()
         self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
+
+    @property
+    def ends_with_fault(self) -> bool:
+        """True if neither an expectation nor a repair has followed a fault, and the steps have no fixed times."""
+        return bool(self._new_faults) and not self._scenario.timed
 
     async def run_steps(self, started_s: float = 0.0) -> str:
         """Run all steps, and return the first failure or "". Raises Failure if the lab cannot be reached.
@@ -74,8 +79,8 @@ class ScenarioRunner:
         if missing := await self._unmet_in_time(expect, number):
             what = "did not hold" if expect.hold else f"was not seen within {expect.within_s:g} s"
             return f"step {number} {what}: {missing}"
-        if not (expect.hold or expect.is_steady_state):  # it has waited for an effect
-            self._noticed_us = 0
+        if expect != Expectation(expect.within_s, answered=True):
+            self._new_faults = 0
         return ""
 
     async def recover(self, at_least_s: float = 0.0) -> str:
@@ -111,10 +116,10 @@ class ScenarioRunner:
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
             why = " (the simulator has none)" if action == KillProcess(ORCHESTRATOR) else ""
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}{why}")
-        if isinstance(action, Fault) and action.IS_REPAIR:
-            self._noticed_us = 0
+        if isinstance(action, RepairAll):
+            self._new_faults = 0
         elif isinstance(action, Fault) and injection.changed:
-            self._noticed_us = self._now_us() + round(self._lab.onset_s * US_PER_S)
+            self._new_faults = max(0, self._new_faults + (-1 if action.IS_REPAIR else 1))
         self._follow_guest_nodes(action)
 
     def _follow_guest_nodes(self, action: Action) -> None:
@@ -128,13 +133,13 @@ class ScenarioRunner:
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
         """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is.
 
-        That all is well counts only once the earlier steps have had the time to take effect.
+        A state from before a new fault or an unanswered request counts only if it lasts, or is lost and returns.
         """
         lab = self._lab
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
-        watch_until_us = end_us if expect.is_steady_state else 0
+        watch_until_us = end_us if expect.is_steady_state and not expect.hold else 0
         if not expect.hold:
             end_us += round(await lab.slack_s(expect) * US_PER_S)
         with lab.waiting_for(f"the expectation of step {number}") as wait:
@@ -144,7 +149,7 @@ class ScenarioRunner:
                 wait.reason = unmet(expect, seen, self._remembered)
                 if wait.reason:  # an effect has shown, so from now on a good observation is a recovery
                     watch_until_us = 0
-                may_get_worse = bool(unanswered) or self._now_us() < self._noticed_us
+                may_get_worse = bool(unanswered or self._new_faults)
                 is_premature = may_get_worse and self._now_us() < watch_until_us
                 is_decided = bool(wait.reason) == expect.hold and not is_premature
                 if is_decided or self._now_us() >= end_us or self._replies.problem():

@@ -30,7 +30,7 @@ ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
-MORE_REQUESTS: Final = "lower --interval-ms, or a scenario's `requests_every_s`"
+MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
 
 
 def _too_busy(problem: CheckResult) -> CheckResult:

@@ -87,11 +87,6 @@ class FailoverTracker:
         self._down_before: set[str] = set()
         """The clients whose groups could not start even while no host was lost. No failover would help them."""
 
-    @property
-    def is_blocked(self) -> bool:
-        """True while no failover could help."""
-        return bool(self.blocked) and self.blocked[-1].end_s == math.inf
-
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
         if client in self.pending and self.pending[client].new_host:
@@ -111,7 +106,7 @@ class FailoverTracker:
     def observe(self, seen: ClusterObserved, *, must_keep_quorum: bool) -> None:
         """Process a change. With `must_keep_quorum`, losing quorum does not waive a failover."""
         is_blocked = bool(seen.blocked) or not (seen.quorum or must_keep_quorum)
-        was_blocked = self.is_blocked
+        was_blocked = bool(self.blocked) and self.blocked[-1].end_s == math.inf
         if is_blocked and not was_blocked:
             self.blocked.append(Gap(seen.at_s, math.inf))
         elif was_blocked and not is_blocked:

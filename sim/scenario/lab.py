@@ -17,7 +17,6 @@ from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
 from model.values import replace
 from runs.clock import Clock, ShownWait
-from runs.recording.conditions import onset_s
 from runs.scenario.lab import FindProblems, Injection
 from sim.checkers.lab_state import checked_state
 from sim.faults.injector import NoSuchTarget, NotElected
@@ -55,10 +54,6 @@ class SimulatedScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self.world.clusters))
-
-    @property
-    def onset_s(self) -> float:
-        return max(onset_s(cluster.world.definition) for cluster in self.world.clusters)
 
     def now_s(self) -> float:
         return self.world.now / US_PER_S

@@ -371,6 +371,7 @@ def test_expectation_does_not_silently_turn_off_the_check_of_failovers() -> None
         '{ do = "cut", target = "HyperV-1", links = "bus" }',
         '{ do = "cut", target = "HyperV-1", links = "bus:A" }, { do = "cut", target = "HyperV-1", links = "bus:B" }',
         '{ do = "partition", side = ["HyperV-1"] }',
+        '{ do = "degrade", target = "HyperV-1", links = "bus", loss = "100%" }',
         '{ do = "kill", target = "HyperV-2", wait_s = 30 }, { do = "start", target = "HyperV-2", wait_s = 30 }, '
         '{ do = "cut", target = "HyperV-1", links = "bus", wait_s = 1 }',
     ],
@@ -445,6 +446,8 @@ def test_slow_recovery_fails_its_limit(repair: str, limit_s: int, problems: list
         '{ do = "cut", target = "HyperV-1", links = "bus", expect = { within_s = 60, healthy = true } }',
         '{ do = "cut", target = "HyperV-1", links = "bus" }, { expect = { within_s = 60, served = "all" } }',
         '{ do = "partition", side = ["HyperV-1"], expect = { within_s = 60, node = "HyperV-1", state = "UP" } }',
+        '{ do = "cut", target = "HyperV-1", links = "bus", expect = { within_s = 30, online = "D1", lun = 2 } }',
+        '{ remember = true, do = "kill", target = "san", expect = { within_s = 200, stayed = "all" } }',
     ],
 )
 def test_expectation_is_not_met_before_its_step_has_taken_effect(steps: str) -> None:
@@ -453,3 +456,37 @@ def test_expectation_is_not_met_before_its_step_has_taken_effect(steps: str) -> 
         step = [{steps}]
     """)
     assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        'do = "kill", target = "san"',
+        'do = "cut", target = "HyperV-1", links = "network"',
+        'do = "mask_lun", lun = 2',
+        'do = "pause_guests", vms = ["D1"]',
+    ],
+)
+def test_last_fault_lasts_long_enough_for_a_client_to_notice(fault: str) -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_downtime_s = 1 }}
+        lab = {{ nodes = 3, vms = 1 }}
+        step = [{{ {fault} }}]
+    """)
+    assert (DOWNTIME, FAILED) in [(check.name, check.outcome) for check in verdict.problems]
+
+
+def test_isolated_host_stays_so_for_the_resiliency_period() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1, profile = "ws2019", vm.D1 = { possible = [1] } }
+        step = [{ do = "cut", target = "HyperV-1", links = "bus" }]
+    """)
+    assert (verdict.problems[0].name, verdict.problems[0].outcome) == (FAILS_OVER, FAILED)
+
+
+def test_fault_after_the_last_expectation_is_not_repaired_at_once() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1, vm.D1 = { possible = [1] } }
+        step = [{ expect = { within_s = 10, healthy = true } }, { do = "kill", target = "HyperV-1" }]
+    """)
+    assert f"not checked: {FAILS_OVER}" in verdict.headline
