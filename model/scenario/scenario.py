@@ -91,13 +91,22 @@ class Expectation:
     answered: bool = False
     logged: tuple[int, ...] = ()
 
-    @property
-    def is_steady_state(self) -> bool:
-        """True if it names no change, and so can be true before a step has had any effect."""
-        changes = (self.moved, self.restarted, self.down, self.unserved, self.refused, self.logged)
-        if any(changes) or self.migration or self.storage_migration or self.state not in ("", "UP"):
-            return False
-        return any((self.healthy, self.served, self.online, self.stayed, self.not_on, self.witness, self.node))
+    def placement(self) -> Expectation:
+        """Return only the conditions that say where groups must not go."""
+        return Expectation(self.within_s, stayed=self.stayed, not_on=self.not_on, off=self.off)
+
+    def steady_state(self) -> Expectation:
+        """Return only the conditions that name no change, and so can be true before a step has had any effect."""
+        node, state = (self.node, self.state) if self.state == "UP" else ("", "")
+        return replace(
+            self.placement(),
+            healthy=self.healthy,
+            served=self.served,
+            online=self.online,
+            witness=self.witness,
+            node=node,
+            state=state,
+        )
 
 
 @dataclass(frozen=True, slots=True)

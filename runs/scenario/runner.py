@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from model import operations as op
@@ -35,6 +36,8 @@ class ScenarioRunner:
         self._replies = ExpectedReplies()
         self._other_side: tuple[str, ...] = ()
         self._new_faults = 0  # since the last expectation, less the repairs
+        self._last_fault_us = -math.inf
+        self._last_repair_us = -math.inf
         self._damaged_nodes: set[str] = set()
         self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
 
@@ -118,8 +121,13 @@ class ScenarioRunner:
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}{why}")
         if isinstance(action, RepairAll):
             self._new_faults = 0
+            self._last_repair_us = self._now_us()
+        elif isinstance(action, Fault) and injection.changed and action.IS_REPAIR:
+            self._new_faults = max(0, self._new_faults - 1)
+            self._last_repair_us = self._now_us()
         elif isinstance(action, Fault) and injection.changed:
-            self._new_faults = max(0, self._new_faults + (-1 if action.IS_REPAIR else 1))
+            self._new_faults += 1
+            self._last_fault_us = self._now_us()
         self._follow_guest_nodes(action)
 
     def _follow_guest_nodes(self, action: Action) -> None:
@@ -133,13 +141,14 @@ class ScenarioRunner:
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
         """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is.
 
-        A state from before a new fault or an unanswered request counts only if it lasts, or is lost and returns.
+        If it is true at first, the steps may not have taken effect yet. What says that nothing has changed must then
+        last, or be lost and return.
         """
         lab = self._lab
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
-        watch_until_us = end_us if expect.is_steady_state and not expect.hold else 0
+        watch_until_us = end_us
         if not expect.hold:
             end_us += round(await lab.slack_s(expect) * US_PER_S)
         with lab.waiting_for(f"the expectation of step {number}") as wait:
@@ -147,14 +156,26 @@ class ScenarioRunner:
                 unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
                 seen = replace(await lab.observe(expect), unanswered=unanswered)
                 wait.reason = unmet(expect, seen, self._remembered)
-                if wait.reason:  # an effect has shown, so from now on a good observation is a recovery
+                is_decided = bool(wait.reason) == expect.hold
+                if wait.reason:  # from now on, a good observation shows a change
                     watch_until_us = 0
-                may_get_worse = bool(unanswered or self._new_faults)
-                is_premature = may_get_worse and self._now_us() < watch_until_us
-                is_decided = bool(wait.reason) == expect.hold and not is_premature
+                elif is_decided and self._now_us() < watch_until_us:
+                    expect = self._still_uncertain(expect, has_open_request=bool(unanswered))
+                    is_decided = expect == Expectation(expect.within_s)
                 if is_decided or self._now_us() >= end_us or self._replies.problem():
                     return wait.reason
                 await self._sleep_until(min(end_us, self._now_us() + round(lab.poll_s * US_PER_S)))
+
+    def _still_uncertain(self, expect: Expectation, *, has_open_request: bool) -> Expectation:
+        """Return the conditions of a true expectation that a recent step may yet make false."""
+        nothing = Expectation(expect.within_s)
+        if expect.migration or expect.storage_migration:  # the next step is meant to interrupt it
+            return nothing
+        since_us = self._now_us() - self._duration_us(expect.within_s)
+        if has_open_request or self._last_fault_us > since_us:
+            return expect.steady_state()
+        # A repair brings back health and service, but it can also move groups.
+        return expect.placement() if self._last_repair_us > since_us else nothing
 
     # Times are whole microseconds, so that a simulated run does not depend on rounding.
 

@@ -31,6 +31,7 @@ DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
+_KILL_ONE_HOST: Final = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
 
 
 def _too_busy(problem: CheckResult) -> CheckResult:
@@ -109,12 +110,14 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
         first = unfinished[0]
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
-        if not _stayed_down(timeline, first):
+        if _waivers(timeline):
+            remedy = _KILL_ONE_HOST
+        elif not _stayed_down(timeline, first):
             remedy = "it kept serving there, so kill that host to see a failover"
         text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
         return CheckResult(FAILS_OVER, outcome, text, remedy)
     text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
-    remedy = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
+    remedy = _KILL_ONE_HOST
     if criteria.client:
         remedy = "add --kind kill, or run without --client"
     return CheckResult(FAILS_OVER, outcome, text, remedy)

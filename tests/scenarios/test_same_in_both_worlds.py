@@ -490,3 +490,22 @@ def test_fault_after_the_last_expectation_is_not_repaired_at_once() -> None:
         step = [{ expect = { within_s = 10, healthy = true } }, { do = "kill", target = "HyperV-1" }]
     """)
     assert f"not checked: {FAILS_OVER}" in verdict.headline
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        '{ do = "cut", target = "HyperV-1", links = "bus", expect = { within_s = 60, off = ["HyperV-2"] } }',
+        '{ do = "kill", target = "HyperV-1", expect = { within_s = 60, unserved = "D1", stayed = "D1" } }',
+        """{ do = "cut", target = "HyperV-1", links = "bus", expect = { within_s = 1, served = "D1" } },
+           { expect = { within_s = 60, stayed = "D1" } }""",
+        """{ do = "kill", target = "HyperV-1", wait_s = 90 },
+           { remember = true, do = "start", target = "HyperV-1", expect = { within_s = 60, stayed = "D1" } }""",
+    ],
+)
+def test_expectation_that_a_vm_does_not_move_waits_for_the_move(steps: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1, owners = [1], vm.D1 = {{ preferred = [1], auto_failback = true }} }}
+        step = [{{ remember = true }}, {steps}]
+    """)
+    assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
