@@ -30,6 +30,8 @@ async def end_steps(
     recorder.history.add(StepsEnded(steps, problem, at_s=clock.now_s()))
     if problem:
         return problem
+    for number in runner.late_steps:
+        recorder.note(f"step {number} was met only after its `within_s`, in the extra time that real processes get")
     criteria = recorder.timeline.began.criteria
     if criteria is not None or runner.ends_with_fault:
         await _until_failed_over(recorder)

@@ -26,10 +26,16 @@ LAST_REPLIES_S: Final = 600
 
 
 class ScenarioRunner:
-    """Runs one scenario in one lab. `no_effect` has a note for each step whose fault changed nothing."""
+    """Runs one scenario in one lab.
+
+    Attributes:
+        no_effect: A note for each step whose fault changed nothing.
+        late_steps: The numbers of the steps whose expectation has needed the lab's extra time.
+    """
 
     def __init__(self, scenario: Scenario, lab: ScenarioLab) -> None:
         self.no_effect: list[str] = []
+        self.late_steps: list[int] = []
         self._scenario = scenario
         self._lab = lab
         self._remembered = Observation()
@@ -148,6 +154,7 @@ class ScenarioRunner:
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
+        stated_end_us = end_us
         watch_until_us = end_us
         if not expect.hold:
             end_us += round(await lab.slack_s(expect) * US_PER_S)
@@ -162,6 +169,9 @@ class ScenarioRunner:
                 elif is_decided and self._now_us() < watch_until_us:
                     expect = self._still_uncertain(expect, has_open_request=bool(unanswered))
                     is_decided = expect == Expectation(expect.within_s)
+                is_late = bool(wait.reason) and stated_end_us <= self._now_us() < end_us
+                if is_late and number not in self.late_steps:
+                    self.late_steps.append(number)
                 if is_decided or self._now_us() >= end_us or self._replies.problem():
                     return wait.reason
                 await self._sleep_until(min(end_us, self._now_us() + round(lab.poll_s * US_PER_S)))

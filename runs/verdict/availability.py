@@ -97,6 +97,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if problems:
         return worst_of(problems)
     # One that is overdue without a problem has waited for its volume, and so shows nothing.
+    held_up = [failover.client for failover in owed if timeline.is_overdue(failover)]
     owed = [failover for failover in owed if not timeline.is_overdue(failover)]
     shown = [failover for failover in owed if failover.ending is FailoverEnding.SERVED and not failover.displaced]
     if shown:
@@ -116,6 +117,9 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             remedy = "it kept serving there, so kill that host to see a failover"
         text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
         return CheckResult(FAILS_OVER, outcome, text, remedy)
+    if held_up:
+        text = f"the volume of {held_up[0]} was full or offline, so the time of its failover shows nothing"
+        return CheckResult(FAILS_OVER, outcome, text, "kill its host while the volume works")
     text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
     remedy = _KILL_ONE_HOST
     if criteria.client:

@@ -230,7 +230,8 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
         return CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it after the run, or see `hvc status`")
     if result.error:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")
-    remedy = "see `hvc why`" if stats.error else "make sure that its disk has room"
+    is_running = not stats.error and stats in timeline.expected_clients()
+    remedy = "make sure that its disk has room" if is_running else "see `hvc why`"
     if stats.first_s is None or stats.last_write_s is None:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write", remedy)
     # A VM that is added later has missed some faults anyway, and the next step may come before its first write.

@@ -15,6 +15,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action
+from model.scenario.faults import KillProcess
 from model.scenario.injection import GroupStop
 from model.scenario.nested import targets_nested
 from model.scenario.replies import PollReply
@@ -131,7 +132,10 @@ class SimulatedRecorder(Recorder):
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)
             target = next((cluster for cluster in nested if targets_nested(action, cluster)), hosts)
             self.record_step(action, target, reply=None if last_reply is None else last_reply())
-        self._watch_faults()
+        if isinstance(action, KillProcess):  # the next step may start the host before the next regular poll
+            self._poll()
+        else:
+            self._watch_faults()
 
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}

@@ -197,6 +197,13 @@ FILES = {
         lab = { volumes = 1 }
         step = [{ do = "offline_volume", volume = "Volume1", force = true, retry = true, wait_s = 20 }]
     """,
+    "cluster that forms again at once waits for the previous owners": """
+        step = [
+            { do = "kill", target = "all" },
+            { do = "start", target = "HyperV-3", mode = "force-quorum", wait_s = 200 },
+            { do = "start", target = "all", wait_s = 40 },
+        ]
+    """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
         lab = { nodes = 3, vms = 1, owners = [1], properties = { same_subnet_threshold = 30 }, profile = "ws2012r2" }
