@@ -18,6 +18,8 @@ from .records import ClusterObserved, GroupCondition
 OBSTACLE_S: Final = 2.0
 """An obstacle that lasts this long is more than a step of a failover."""
 NO_QUORUM: Final = "the cluster has lost quorum"
+FROZEN: Final = "is frozen"
+"""How `ClusterObserved.lost` describes a host whose VMs continue when it is thawed."""
 
 
 class FailoverEnding(Enum):
@@ -56,7 +58,8 @@ class OwedFailover:
 
     def impossible(self, now_s: float) -> str:
         """Return the cluster's own reason why the failover cannot happen, or ""."""
-        if self.new_host:
+        was_thawed = self.loss.endswith(FROZEN) and self.ending is FailoverEnding.HOST_RETURNED
+        if self.new_host or (was_thawed and not self.last_obstacle):  # the cluster never tried to move it
             return ""
         has_lasted = min(now_s, self.end_s) - self.obstacle_since_s >= OBSTACLE_S
         obstacle = self.obstacle if has_lasted else ""

@@ -516,3 +516,12 @@ def test_expectation_that_a_vm_does_not_move_waits_for_the_move(steps: str) -> N
         step = [{{ remember = true }}, {steps}]
     """)
     assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
+
+
+@pytest.mark.parametrize(("frozen_s", "problems"), [(2, []), (8, []), (15, [FAILS_OVER])])
+def test_vm_without_another_host_fails_only_if_a_freeze_costs_it_its_own(frozen_s: int, problems: list[str]) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1, vm.D1 = {{ possible = [1] }} }}
+        step = [{{ do = "freeze", target = "HyperV-1", wait_s = {frozen_s} }}, {{ do = "thaw", target = "HyperV-1" }}]
+    """)
+    assert [check.name for check in verdict.problems] == problems
