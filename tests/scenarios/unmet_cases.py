@@ -47,8 +47,10 @@ CASES: Final = {
     "healthy": UnmetCase("healthy = true", "D1 does not serve clients"),
     "online": UnmetCase('online = ["D3"]', "D3 is offline"),
     "stayed": UnmetCase('stayed = ["D2"]', "D2 was online on HyperV-2 .* and is online on HyperV-[13]"),
-    "moved": UnmetCase('moved = ["D1"]', "D1 was online on HyperV-1 .* and is online on HyperV-1"),
-    "restarted": UnmetCase('restarted = ["D2"]', "D2 was online on HyperV-2 .* and is online on HyperV-[13]"),
+    "moved": UnmetCase('moved = ["D1"]', "D1 has not moved: it was online on HyperV-1 .* and is online on HyperV-1"),
+    "restarted": UnmetCase(
+        'restarted = ["D2"]', "D2 has not restarted: it was online on HyperV-2 .* and is online on HyperV-[13]"
+    ),
     "down": UnmetCase('down = ["D1"]', "D1 is online on HyperV-1"),
     "served": UnmetCase('served = ["D1"]', "the clients of D1 are not served: the application in the VM has crashed"),
     "unserved": UnmetCase('unserved = ["D2"]', "the clients of D2 are served"),
