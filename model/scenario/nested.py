@@ -59,7 +59,7 @@ def merge_observations(hosts: Observation, nested: Observation) -> Observation:
         groups={**hosts.groups, **nested.groups},
         nodes={**hosts.nodes, **nested.nodes},
         running={**hosts.running, **nested.running},
-        refused=hosts.refused | nested.refused,
+        refused={**hosts.refused, **nested.refused},
         why_unserved={**hosts.why_unserved, **nested.why_unserved},
         problems=None if hosts.problems is None or nested.problems is None else hosts.problems + nested.problems,
         silent=hosts.silent | nested.silent,

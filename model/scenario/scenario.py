@@ -51,7 +51,8 @@ class ScenarioError(ValueError):
 class Expectation:
     """Conditions that must become true within `within_s` or, if `hold` is set, stay true for that long.
 
-    Lists of VMs may be ("all",). `stayed`, `moved`, `restarted` and `logged` are relative to the last `remember` step.
+    Lists of VMs may be ("all",). `stayed`, `moved`, `restarted`, `refused` and `logged` are relative to the last
+    `remember` step.
 
     - `online`: VMs that are online and run on exactly one node.
     - `lun`: the LUN that holds the disks of the VMs in `online`.
@@ -140,6 +141,8 @@ class GroupObservation:
     lun: int | None = field(default=None, compare=False)
     migration: str = field(default="", compare=False)
     storage_migration: str = field(default="", compare=False)
+    key: str = field(default="", compare=False)
+    """Tells a group from an earlier one of the same name; see `Role.key`."""
 
     def __str__(self) -> str:
         return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
@@ -152,7 +155,8 @@ class Observation:
     groups: Mapping[str, GroupObservation] = field(default_factory=dict)
     nodes: Mapping[str, str] = field(default_factory=dict)
     running: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    refused: frozenset[str] = frozenset()
+    refused: Mapping[str, int] = field(default_factory=dict)
+    """How many writes of each node the array has rejected. It may be empty unless an expectation asks for that."""
     why_unserved: Mapping[str, str] = field(default_factory=dict)
     """For every VM and role, why it is not served, or "" if it is. Empty if clients were not checked."""
     problems: tuple[str, ...] | None = None
@@ -176,6 +180,7 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
     kept its memory, which the cluster database does not record.
     """
     groups, running = {}, dict[str, tuple[str, ...]]()
+    keys = {role.name: role.key for role in cluster.definition.groups}
     for group in cluster.groups:
         own, migration, storage = cluster.on_owner(group), "", ""
         if own is not None:
@@ -184,7 +189,7 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
             storage = "" if own.storage_move is None else own.storage_move.state.value
         owner = cluster.node_name(group.owner)
         groups[group.name] = GroupObservation(
-            group.state.name, owner, group.fencing_token, group.lun, migration, storage
+            group.state.name, owner, group.fencing_token, group.lun, migration, storage, keys.get(group.name, "")
         )
     for node, view in sorted(cluster.replies.items()):
         for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:
@@ -229,6 +234,8 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
         return "no node leads"
     if (expect.stayed or expect.moved or expect.restarted) and not remembered.groups:
         return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
+    if problem := _identity_problem(expect, seen, remembered):
+        return problem
     for name in _names(expect.online, seen):
         group = seen.groups.get(name)
         running = seen.running.get(name, ())
@@ -279,11 +286,24 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     if expect.witness not in ("", NO_WITNESS) and not seen.witness_held:
         return f"no node holds the witness {seen.witness!r}"
     for node in expect.refused:
-        if node not in seen.refused:
-            return f"the array has not rejected any write from {node}"
+        if seen.refused.get(node, 0) <= remembered.refused.get(node, 0):
+            return f"the array has not rejected any write from {node} since the last `remember`"
     for event_id in expect.logged:
         if seen.logged_at_us.get(event_id, 0) <= remembered.at_us:
             return f"no running node has logged event {event_id}"
+    return ""
+
+
+def _identity_problem(expect: Expectation, seen: Observation, remembered: Observation) -> str:
+    """Name a group of an expectation that does not exist, or that is not the remembered one."""
+    compared = [*_names(expect.stayed, remembered), *_names(expect.moved, remembered)]
+    compared += _names(expect.restarted, remembered)
+    for name in (*_names(expect.online, seen), *_names(expect.down, seen), *compared):
+        if seen.nodes and name not in seen.groups:
+            return f"no VM or role has the name {name} now"
+    for name in compared:
+        if name in remembered.groups and seen.groups[name].key != remembered.groups[name].key:
+            return f"another VM or role had the name {name} at the last `remember`"
     return ""
 
 

@@ -18,7 +18,9 @@ from typing import Final
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
+from model.scenario.faults import DegradeLinks
 from model.status import redundancy
+from model.status.served import CHECK_TIMEOUT_S
 from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.clients.probe import INTERVAL_S
@@ -254,8 +256,14 @@ async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, s
         recorder.note("the workload causes the faults, so the steps were not run; remove `workload` to run those")
         await judged.workload.until_exit(MAX_WORKLOAD_S)
         return await judged.conclude()
-    problem = await runner.run_steps(switched_on)
     hosts = recorder.clusters[HOSTS].observer
+    has_delay = any(isinstance(step.action, DegradeLinks) and step.action.delay for step in scenario.steps)
+    if has_delay and (time_scale := hosts.driver.definition.properties.time_scale) != 1:
+        recorder.note(
+            f"delays were multiplied by {time_scale:g}, but a VM counts as served if it replies within "
+            f"{CHECK_TIMEOUT_S:g} real seconds; to test such a delay against that limit, use --time-scale 1"
+        )
+    problem = await runner.run_steps(switched_on)
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
     problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)

@@ -58,7 +58,7 @@ class ScenarioRunner:
         `started_s` is when the lab started, on its clock.
         """
         if not self._scenario.timed:
-            self._remembered = await self._lab.observe()
+            await self._remember()
         for number, step in enumerate(self._scenario.steps, 1):
             if step.at_us is not None:
                 await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
@@ -73,7 +73,7 @@ class ScenarioRunner:
     async def step(self, step: ScenarioStep, number: int = 1) -> str:
         """Perform one step, and return why it failed or "". Raises Failure as `run_steps` does."""
         if step.remember:
-            self._remembered = await self._lab.observe()
+            await self._remember()
         if step.action is not None:
             try:
                 await self._act(step.action, step, number)
@@ -91,6 +91,12 @@ class ScenarioRunner:
         if expect != Expectation(expect.within_s, answered=True):
             self._new_faults = 0
         return ""
+
+    async def _remember(self) -> None:
+        """Observe the lab for later comparisons. Its rejected writes are counted only if a step asks for them."""
+        expectations = (step.expect for step in self._scenario.steps if step.expect is not None)
+        refusals = (Expectation(0.0, refused=expect.refused) for expect in expectations if expect.refused)
+        self._remembered = await self._lab.observe(next(refusals, None))
 
     async def recover(self, at_least_s: float = 0.0) -> str:
         """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or "".

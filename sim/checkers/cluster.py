@@ -6,6 +6,7 @@ invariants of whole machines: no VMs run without quorum, and the cluster recover
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import WitnessResource
@@ -48,7 +49,7 @@ class ClusterChecker(Watcher):
         self._world = world
         self._violation = world.violation
         self.counts: dict[str, int] = {}
-        self.refused: set[str] = set()
+        self.refused: Counter[str] = Counter()
         """Initiators that got RESERVATION CONFLICT for a write to a group's LUN."""
         self.witnesses = WitnessCheckers(world.definition.witness, self._violation)
         self._reused: set[LunId] = set()  # a cluster on wiped hosts does not know the witness of the previous one

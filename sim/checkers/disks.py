@@ -5,6 +5,7 @@ The checks use the commands that the array executed, the replies that guests and
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -46,7 +47,9 @@ STALLED_US: Final = US_PER_S
 class DiskChecker:
     """Checks all LUNs but the witness."""
 
-    def __init__(self, world: ExcusingWorld, counts: dict[str, int], refused: set[str], roles: ResourceChecker) -> None:
+    def __init__(
+        self, world: ExcusingWorld, counts: dict[str, int], refused: Counter[str], roles: ResourceChecker
+    ) -> None:
         self._world = world
         self._violation = world.violation
         self._counts = counts
@@ -120,7 +123,7 @@ class DiskChecker:
         """Check a command that the array executed or rejected."""
         is_write = entry.command in _WRITES
         if is_write and entry.status is Status.RESERVATION_CONFLICT:
-            self._refused.add(entry.nexus.initiator)
+            self._refused[entry.nexus.initiator] += 1
             self._counts["refused writes"] = self._counts.get("refused writes", 0) + 1
         if entry.status is not Status.GOOD:
             return

@@ -75,9 +75,8 @@ class SimulatedCluster:
                     running.setdefault(name, []).append(machine.name)
             for name in sorted(machine.monitor.groups()) if not machine.frozen else ():
                 running.setdefault(name, []).append(machine.name)
-        refused = frozenset(world.checker.refused)
         names = {initiator_name(m.name): m.name for m in world.machines.values()}
-        seen = frozenset(names[name] for name in refused if name in names)
+        seen = {names[name]: writes for name, writes in world.checker.refused.items() if name in names}
         where = {name: tuple(nodes) for name, nodes in running.items()}
         if leader is None:
             return Observation(running=where, refused=seen)

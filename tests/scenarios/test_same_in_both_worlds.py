@@ -525,3 +525,28 @@ def test_vm_without_another_host_fails_only_if_a_freeze_costs_it_its_own(frozen_
         step = [{{ do = "freeze", target = "HyperV-1", wait_s = {frozen_s} }}, {{ do = "thaw", target = "HyperV-1" }}]
     """)
     assert [check.name for check in verdict.problems] == problems
+
+
+@pytest.mark.parametrize(
+    ("steps", "reason"),
+    [
+        (
+            """{ remember = true, do = "remove_vm", name = "D1", force = true, retry = true },
+               { do = "add_vm", name = "D1", node = "HyperV-3", expect = { within_s = 60, moved = "D1" } }""",
+            "another VM or role had the name D1",
+        ),
+        (
+            '{ do = "remove_vm", name = "D1", force = true, retry = true, expect = { within_s = 9, down = "D1" } }',
+            "no VM or role has the name D1",
+        ),
+        (
+            """{ do = "freeze", target = "HyperV-1", wait_s = 30 },
+               { do = "thaw", target = "HyperV-1", expect = { within_s = 30, refused = "HyperV-1" } },
+               { wait_s = 30 },
+               { remember = true, expect = { within_s = 5, refused = "HyperV-1" } }""",
+            "step 4 was not seen",
+        ),
+    ],
+)
+def test_expectation_is_not_met_by_another_vm_or_an_earlier_event(steps: str, reason: str) -> None:
+    assert reason in run(scenario(steps)).problem
