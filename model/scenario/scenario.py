@@ -92,22 +92,21 @@ class Expectation:
     answered: bool = False
     logged: tuple[int, ...] = ()
 
-    def placement(self) -> Expectation:
-        """Return only the conditions that say where groups must not go."""
-        return Expectation(self.within_s, stayed=self.stayed, not_on=self.not_on, off=self.off)
+    def at_risk(self, *, of_loss: bool, of_return: bool, of_move: bool) -> Expectation:
+        """Return only the conditions that say that such a change has not happened.
 
-    def steady_state(self) -> Expectation:
-        """Return only the conditions that name no change, and so can be true before a step has had any effect."""
-        node, state = (self.node, self.state) if self.state == "UP" else ("", "")
-        return replace(
-            self.placement(),
-            healthy=self.healthy,
-            served=self.served,
-            online=self.online,
-            witness=self.witness,
-            node=node,
-            state=state,
-        )
+        A loss takes health and service away, and a return brings back a node or a VM. Either can also move groups.
+        """
+        kept = Expectation(self.within_s)
+        if of_loss or of_return or of_move:
+            kept = replace(kept, stayed=self.stayed, not_on=self.not_on, off=self.off)
+        if of_loss:
+            kept = replace(kept, healthy=self.healthy, served=self.served, online=self.online, witness=self.witness)
+        if of_return:
+            kept = replace(kept, down=self.down)
+        if (of_loss and self.state == "UP") or (of_return and self.state in ("DOWN", "PAUSED")):
+            kept = replace(kept, node=self.node, state=self.state)
+        return kept
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,14 +154,16 @@ class Observation:
     groups: Mapping[str, GroupObservation] = field(default_factory=dict)
     nodes: Mapping[str, str] = field(default_factory=dict)
     running: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    refused: Mapping[str, int] = field(default_factory=dict)
-    """How many writes of each node the array has rejected. It may be empty unless an expectation asks for that."""
+    refused_at_us: Mapping[str, int] = field(default_factory=dict)
+    """When the array last rejected a write of each node, on the clock of `at_us`. Only if an expectation asks."""
     why_unserved: Mapping[str, str] = field(default_factory=dict)
     """For every VM and role, why it is not served, or "" if it is. Empty if clients were not checked."""
     problems: tuple[str, ...] | None = None
     """The result of `model.status.health.problems`; None if health was not checked."""
     silent: frozenset[str] = frozenset()
     """Running nodes that did not reply. `running` says nothing about them."""
+    lacks_leader: bool = False
+    """One of a lab's two clusters has no leader, so `groups` and `nodes` lack those of that cluster."""
     witness: str = ""
     """The host cluster's witness in the form of `witness_label`; "" without a leader."""
     witness_held: bool = False
@@ -223,74 +224,31 @@ def witness_label(view: View) -> str:
 
 def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> str:
     """Return why an observation does not meet an expectation, or "" if it does."""
-    wanted = (expect.online, expect.stayed, expect.moved, expect.restarted)
     if expect.healthy and seen.problems != ():
         return "; ".join(seen.problems or ["health was not checked"])
     if expect.answered and seen.unanswered:
         return f"the request of step {seen.unanswered[0]} has no reply yet"
+    return (
+        _missing_evidence(expect, seen, remembered)
+        or _identity_problem(expect, seen, remembered)
+        or _online_problem(expect, seen)
+        or _change_problem(expect, seen, remembered)
+        or _down_problem(expect, seen)
+        or _client_problem(expect, seen)
+        or _node_problem(expect, seen)
+        or _witness_problem(expect, seen)
+        or _event_problem(expect, seen, remembered)
+    )
+
+
+def _missing_evidence(expect: Expectation, seen: Observation, remembered: Observation) -> str:
+    is_relative = bool(expect.stayed or expect.moved or expect.restarted)
     if unknown := sorted(seen.silent & _nodes_needed(expect, seen)):
         return f"{', '.join(unknown)} did not reply to the status query"
-    if (any(wanted) or expect.not_on or expect.witness) and not seen.nodes:
+    if (is_relative or expect.online or expect.not_on or expect.witness) and not seen.nodes:
         return "no node leads"
-    if (expect.stayed or expect.moved or expect.restarted) and not remembered.groups:
+    if is_relative and not remembered.groups:
         return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
-    if problem := _identity_problem(expect, seen, remembered):
-        return problem
-    for name in _names(expect.online, seen):
-        group = seen.groups.get(name)
-        running = seen.running.get(name, ())
-        if group is None or group.state != "ONLINE" or running != (group.owner,):
-            return f"{name} is {group} and runs on {_join(running)}"
-        if expect.lun not in (None, group.lun):
-            return f"the disk of {name} is on LUN {group.lun}"
-        if expect.migration not in ("", group.migration):
-            return f"the migration of {name} is {group.migration or 'unknown'!r}"
-        if expect.storage_migration not in ("", group.storage_migration):
-            return f"the storage migration of {name} is {group.storage_migration or 'none'!r}"
-    for name in _names(expect.stayed, remembered):
-        group, before = seen.groups.get(name), remembered.groups.get(name)
-        if group is None or before is None or group != before:
-            return f"{name} was {before} and is {group}"
-    for names, elsewhere in ((expect.moved, True), (expect.restarted, False)):
-        for name in _names(names, remembered):
-            group, before = seen.groups.get(name), remembered.groups.get(name)
-            if group is None or group.state != "ONLINE":
-                return f"{name} is {group}"
-            if before is None:
-                return f"{name} did not exist at the last `remember`"
-            if group.fencing_token <= before.fencing_token or (group.owner != before.owner) is not elsewhere:
-                return f"{name} has not {'moved' if elsewhere else 'restarted'}: it was {before} and is {group}"
-            if seen.running.get(name, ()) != (group.owner,):
-                return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"
-    for name in _names(expect.down, seen) if seen.nodes else ():
-        group = seen.groups.get(name)
-        if group is None or seen.running.get(name) or group.state not in ("OFFLINE", "FAILED"):
-            return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}; `down` means Offline or Failed"
-    for name, nodes in seen.running.items() if not seen.nodes else ():  # without a leader, group states are unknown
-        if nodes and (name in expect.down or expect.down == ("all",)):
-            return f"{name} runs on {_join(nodes)}"
-    if problem := _client_problem(expect, seen):
-        return problem
-    for node in expect.not_on:
-        at = [name for name, group in seen.groups.items() if group.owner == node and group.state == "ONLINE"]
-        if at:
-            return f"{', '.join(at)} on {node}"
-    for node in expect.off:
-        at = [name for name, nodes in seen.running.items() if node in nodes]
-        if at:
-            return f"{node} still runs {', '.join(at)}"
-    if expect.node and seen.nodes.get(expect.node) != expect.state:
-        return f"{expect.node} is {seen.nodes.get(expect.node)}, not {expect.state}"
-    if expect.witness not in ("", seen.witness):
-        return f"the witness is {seen.witness!r}"
-    if expect.witness not in ("", NO_WITNESS) and not seen.witness_held:
-        return f"no node holds the witness {seen.witness!r}"
-    for node in expect.refused:
-        if seen.refused.get(node, 0) <= remembered.refused.get(node, 0):
-            return f"the array has not rejected any write from {node} since the last `remember`"
-    for event_id in expect.logged:
-        if seen.logged_at_us.get(event_id, 0) <= remembered.at_us:
-            return f"no running node has logged event {event_id}"
     return ""
 
 
@@ -298,12 +256,92 @@ def _identity_problem(expect: Expectation, seen: Observation, remembered: Observ
     """Name a group of an expectation that does not exist, or that is not the remembered one."""
     compared = [*_names(expect.stayed, remembered), *_names(expect.moved, remembered)]
     compared += _names(expect.restarted, remembered)
+    unknown = [name for name in (*_names(expect.online, seen), *compared) if name not in seen.groups]
+    unknown += [node for node in expect.not_on if node not in seen.nodes]
+    if unknown and seen.lacks_leader:
+        return f"no node leads the cluster of {unknown[0]}"
     for name in (*_names(expect.online, seen), *_names(expect.down, seen), *compared):
-        if seen.nodes and name not in seen.groups:
+        if seen.nodes and not seen.lacks_leader and name not in seen.groups:
             return f"no VM or role has the name {name} now"
     for name in compared:
-        if name in remembered.groups and seen.groups[name].key != remembered.groups[name].key:
+        if name not in remembered.groups:
+            return f"{name} did not exist at the last `remember`"
+        if seen.groups[name].key != remembered.groups[name].key:
             return f"another VM or role had the name {name} at the last `remember`"
+    return ""
+
+
+def _online_problem(expect: Expectation, seen: Observation) -> str:
+    for name in _names(expect.online, seen):
+        group = seen.groups[name]
+        if group.state != "ONLINE" or seen.running.get(name) != (group.owner,):
+            return _whereabouts(name, seen)
+        if expect.lun not in (None, group.lun):
+            return f"the disk of {name} is on LUN {group.lun}"
+        if expect.migration not in ("", group.migration):
+            return f"the migration of {name} is {group.migration or 'unknown'!r}"
+        if expect.storage_migration not in ("", group.storage_migration):
+            return f"the storage migration of {name} is {group.storage_migration or 'none'!r}"
+    return ""
+
+
+def _change_problem(expect: Expectation, seen: Observation, remembered: Observation) -> str:
+    """Return why `stayed`, `moved` or `restarted` is not met, or ""."""
+    for name in _names(expect.stayed, remembered):
+        if seen.groups[name] != remembered.groups[name]:
+            return f"{name} was {remembered.groups[name]} and is {seen.groups[name]}"
+    for names, elsewhere in ((expect.moved, True), (expect.restarted, False)):
+        for name in _names(names, remembered):
+            group = seen.groups[name]
+            before = remembered.groups[name]
+            if group.state != "ONLINE":
+                return f"{name} is {group}"
+            if group.fencing_token <= before.fencing_token or (group.owner != before.owner) is not elsewhere:
+                return f"{name} has not {'moved' if elsewhere else 'restarted'}: it was {before} and is {group}"
+            if seen.running.get(name) != (group.owner,):
+                return _whereabouts(name, seen)
+    return ""
+
+
+def _down_problem(expect: Expectation, seen: Observation) -> str:
+    for name in (*seen.groups, *seen.running) if expect.down == ("all",) else expect.down:
+        group = seen.groups.get(name)  # without a leader, its state is unknown
+        if group is None and seen.running.get(name):
+            return f"{name} runs on {_join(seen.running[name])}"
+        if group is not None and (seen.running.get(name) or group.state not in ("OFFLINE", "FAILED")):
+            return f"{_whereabouts(name, seen)}; `down` means Offline or Failed"
+    return ""
+
+
+def _node_problem(expect: Expectation, seen: Observation) -> str:
+    """Return why `not_on`, `off` or `state` is not met, or ""."""
+    for node in expect.not_on:
+        if owned := [name for name, group in seen.groups.items() if group.owner == node and group.state == "ONLINE"]:
+            return f"{', '.join(owned)} on {node}"
+    for node in expect.off:
+        if running := [name for name, nodes in seen.running.items() if node in nodes]:
+            return f"{node} still runs {', '.join(running)}"
+    if expect.node and seen.nodes.get(expect.node) != expect.state:
+        return f"{expect.node} is {seen.nodes.get(expect.node)}, not {expect.state}"
+    return ""
+
+
+def _witness_problem(expect: Expectation, seen: Observation) -> str:
+    if expect.witness not in ("", seen.witness):
+        return f"the witness is {seen.witness!r}"
+    if expect.witness not in ("", NO_WITNESS) and not seen.witness_held:
+        return f"no node holds the witness {seen.witness!r}"
+    return ""
+
+
+def _event_problem(expect: Expectation, seen: Observation, remembered: Observation) -> str:
+    """Return why `refused` or `logged` is not met, or ""."""
+    for node in expect.refused:
+        if seen.refused_at_us.get(node, 0) <= remembered.at_us:
+            return f"the array has not rejected any write from {node} since the last `remember`"
+    for event_id in expect.logged:
+        if seen.logged_at_us.get(event_id, 0) <= remembered.at_us:
+            return f"no running node has logged event {event_id}"
     return ""
 
 
@@ -332,6 +370,10 @@ def _nodes_needed(expect: Expectation, seen: Observation) -> set[str]:
 
 def _names(names: tuple[str, ...], seen: Observation) -> tuple[str, ...]:
     return tuple(seen.groups) if names == ("all",) else names
+
+
+def _whereabouts(name: str, seen: Observation) -> str:
+    return f"{name} is {seen.groups[name]} and runs on {_join(seen.running.get(name, ()))}"
 
 
 def _join(nodes: tuple[str, ...]) -> str:

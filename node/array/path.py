@@ -11,6 +11,7 @@ answered, and otherwise for the link down time. A login also includes a ping (de
 from __future__ import annotations
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -37,6 +38,7 @@ LOGIN_TIMEOUT_S: Final = 15.0  # for a slow array whose port accepts connections
 PING_DATA: Final = bytes(PING_BYTES)
 BACKOFF_MIN_S: Final = 0.05  # a restarted array is back within a few retries
 BACKOFF_MAX_S: Final = 0.5  # a path recovers soon after its fault is repaired
+STALL_S: Final = 0.2  # a timer that is this late shows that the process was frozen
 MAX_TAG: Final = 1 << 31  # tags are 32 bits on some transports
 MAX_OUTSTANDING: Final = 1_024  # the array's limit per path; further commands return BUSY without being sent
 
@@ -146,7 +148,7 @@ class Path(ABC):
         self._tag = self._tag % MAX_TAG + 1
         self._outstanding[self._tag] = (callback, loop.time())
         if self._watch is None:
-            self._watch = loop.call_later(self.timeouts.ping_every_s, self._check_deadlines)
+            self._check_deadlines_at(loop.time() + self.timeouts.ping_every_s)
         if self.outbound is not None and self.outbound.is_needed():
             self.outbound.put(command_bytes(command), partial(self._enqueue, self._tag, lun, command))
         else:
@@ -225,7 +227,7 @@ class Path(ABC):
             return row
         return replace(row, nexus=Nexus(row.nexus.initiator, path))
 
-    def _check_deadlines(self) -> None:
+    def _check_deadlines(self, due: float = math.inf) -> None:
         """Ping the array while the oldest command is late, and end the session at its deadline."""
         self._watch = None
         oldest = next(iter(self._outstanding.values()), None)
@@ -233,6 +235,9 @@ class Path(ABC):
             return
         loop = asyncio.get_running_loop()
         now = loop.time()
+        if now - due > STALL_S:  # this process has not run, so the array's reply may be waiting to be read
+            self._watch = loop.call_later(STALL_S, self._check_deadlines)
+            return
         sent_at = oldest[1]
         limits = self.timeouts
         deadline = session_deadline(
@@ -243,7 +248,10 @@ class Path(ABC):
             return
         if now - sent_at >= limits.ping_every_s:
             self.ping(self._extend_deadline)
-        self._watch = loop.call_at(min(deadline, now + limits.ping_every_s), self._check_deadlines)
+        self._check_deadlines_at(min(deadline, now + limits.ping_every_s))
+
+    def _check_deadlines_at(self, due: float) -> None:
+        self._watch = self._loop.call_at(due, self._check_deadlines, due)
 
     def _extend_deadline(self) -> None:
         self._ping_answered_at = asyncio.get_running_loop().time()

@@ -466,13 +466,23 @@ async def tied(
     options = options or StartOptions(tied=True)
     with contextlib.ExitStack() as stack:
         preloader = preloader or stack.enter_context(contextlib.closing(Preloader()))
-        driver, tie_fd = await _up(lab, directory, options, progress, preloader)
+        is_new = not directory.is_lab
+        try:
+            driver, tie_fd = await _up(lab, directory, options, progress, preloader)
+        except asyncio.CancelledError:  # after a failure, the directory stays for its logs
+            if purge and is_new and directory.is_lab:
+                directory.purge()
+            raise
         if tie_fd >= 0:
             stack.callback(os.close, tie_fd)
         try:
             yield driver
         finally:
-            await asyncio.shield(down(directory, purge, only_own=options.tied, spared=preloader.pid))
+            stopping = asyncio.ensure_future(down(directory, purge, only_own=options.tied, spared=preloader.pid))
+            try:
+                await asyncio.shield(stopping)
+            finally:
+                await asyncio.wait([stopping])  # after an interrupt, the event loop would otherwise end first
             driver.reap()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -75,7 +74,7 @@ class ClusterUnderTest:
         online = (fact for fact in facts if fact.kind == FactKind.VM_ONLINE.name)
         seen = replace(
             observation_of(snapshot, {(f.about["group"], f.number("fencing_token")): f.code for f in online}),
-            refused=await self._refused(snapshot) if expect is not None and expect.refused else {},
+            refused_at_us=await self._refused_at_us(snapshot) if expect is not None and expect.refused else {},
             silent=snapshot.silent,
         )
         seen = with_events(seen, wall_clock_us(), ((fact.wall_us, fact.event_id) for fact in facts))
@@ -83,12 +82,12 @@ class ClusterUnderTest:
             return seen
         return replace(with_clients(seen, snapshot.lab_state()), problems=tuple(snapshot.unhealthy()))
 
-    async def _refused(self, snapshot: Snapshot) -> dict[str, int]:
+    async def _refused_at_us(self, snapshot: Snapshot) -> dict[str, int]:
         if snapshot.luns is None:
             return {}
         names = {initiator_name(node.name): node.name for node in self.driver.definition.nodes}
         rows = conflicts(row for row in await self.observer.journal() if is_write(row))
-        return Counter(names[row.nexus.initiator] for row in rows if row.nexus.initiator in names)
+        return {names[row.nexus.initiator]: row.wall_us for row in rows if row.nexus.initiator in names}
 
     async def last_facts(self) -> list[tuple[int, str]]:
         """Return the latest facts as (monotonic time in microseconds, text). A repeated fact appears only once."""

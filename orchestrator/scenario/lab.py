@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterator, Sequence
+from itertools import chain, cycle
 from typing import Final
 
 from model.errors import Exit, Failure
@@ -11,7 +11,7 @@ from model.lab.embedded import at_time_scale
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import describe_action, name_of
-from model.scenario.faults import Fault, KillProcess
+from model.scenario.faults import Fault, KillProcess, StartProcess
 from model.scenario.targets import ARRAY, ORCHESTRATOR
 from model.storage.scsi import Transport
 from model.values import replace
@@ -31,7 +31,7 @@ def lab_for(scenario: Scenario, transports: Sequence[Transport] = (), time_scale
     `transports`, if given, are assigned to the hosts round-robin.
     """
     lab = scenario.lab
-    kinds = itertools.cycle(transports)
+    kinds = cycle(transports)
     nodes = tuple(replace(node, transports=(next(kinds),)) for node in lab.nodes) if transports else lab.nodes
     lab = replace(
         lab,
@@ -63,12 +63,21 @@ def fault_categories(scenario: Scenario) -> frozenset[str]:
     return frozenset(step.action.category for step in scenario.steps if isinstance(step.action, Fault))
 
 
-def require_real(*scenarios: Scenario) -> None:
-    """Raise Failure (USAGE) listing everything in the scenarios that only the simulator supports."""
+def require_real(*scenarios: Scenario, in_containers: bool = False) -> None:
+    """Raise Failure (USAGE) listing everything in the scenarios that processes, or containers, do not support."""
     found = [line for scenario in scenarios for line in _simulated(scenario)]
     if found:
         text = "\n".join(["only the simulator can do this; nothing was started", *found])
         raise Failure(Exit.USAGE, text, "run it with `hvc sim run FILE`")
+    if in_containers and (found := list(chain.from_iterable(map(_start_modes, scenarios)))):
+        text = "\n".join(["a container starts only in the normal mode; nothing was started", *found])
+        raise Failure(Exit.USAGE, text, "run it without --compose")
+
+
+def _start_modes(scenario: Scenario) -> Iterator[str]:
+    for number, step in enumerate(scenario.steps, 1):
+        if isinstance(step.action, StartProcess) and step.action != StartProcess(step.action.target):
+            yield f"{scenario.name}: step {number}: `{describe_action(step.action)}`"
 
 
 def require_no_own_lab(scenario: Scenario) -> None:

@@ -88,6 +88,8 @@ class ScenarioResult:
     """A note for each step whose fault changed nothing."""
     power_cuts: tuple[str, ...] = ()
     """A warning for each guest of a real VM that lost its power."""
+    late_steps: tuple[int, ...] = ()
+    """The numbers of the steps whose expectation was met only in the extra time."""
 
     @property
     def broken(self) -> str:
@@ -109,7 +111,7 @@ async def run(
     that of a recorded run, and otherwise to LAB_TIME_SCALE, or CONTAINER_TIME_SCALE in containers. Raises Failure if
     the lab cannot be started or a fault cannot be injected.
     """
-    require_real(scenario)
+    require_real(scenario, in_containers=image is not None)
     if time_scale is None and scenario.criteria is not None:
         time_scale = scenario.criteria.time_scale
     config = lab_for(scenario, transports, time_scale or (LAB_TIME_SCALE if image is None else CONTAINER_TIME_SCALE))
@@ -221,7 +223,10 @@ async def _run_in(
             power_cuts = [] if before is None else await power_cuts_since(hosts, before)
         finally:
             await lab.end()
-    return ScenarioResult(scenario.name, verdict, loop.time() - began, tuple(runner.no_effect), tuple(power_cuts))
+    seconds = loop.time() - began
+    return ScenarioResult(
+        scenario.name, verdict, seconds, tuple(runner.no_effect), tuple(power_cuts), tuple(runner.late_steps)
+    )
 
 
 def _recorder(

@@ -33,7 +33,8 @@ async def end_steps(
     for number in runner.late_steps:
         recorder.note(f"step {number} was met only after its `within_s`, in the extra time that real processes get")
     criteria = recorder.timeline.began.criteria
-    if criteria is not None or runner.ends_with_fault:
+    has_new_fault = any(fault.began.at_s >= runner.expected_until_s for fault in recorder.timeline.faults.values())
+    if criteria is not None or has_new_fault:
         await _until_failed_over(recorder)
     repaired_s = clock.now_s()
     max_recovery_s = None if criteria is None else criteria.max_recovery_s

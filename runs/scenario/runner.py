@@ -30,27 +30,23 @@ class ScenarioRunner:
 
     Attributes:
         no_effect: A note for each step whose fault changed nothing.
-        late_steps: The numbers of the steps whose expectation has needed the lab's extra time.
+        late_steps: The numbers of the steps whose expectation was met only in the lab's extra time.
+        expected_until_s: Until when the steps have said what the faults must do, on the lab's clock.
     """
 
     def __init__(self, scenario: Scenario, lab: ScenarioLab) -> None:
         self.no_effect: list[str] = []
         self.late_steps: list[int] = []
+        self.expected_until_s = math.inf if scenario.timed else -math.inf
         self._scenario = scenario
         self._lab = lab
         self._remembered = Observation()
         self._replies = ExpectedReplies()
         self._other_side: tuple[str, ...] = ()
-        self._new_faults = 0  # since the last expectation, less the repairs
         self._last_fault_us = -math.inf
         self._last_repair_us = -math.inf
         self._damaged_nodes: set[str] = set()
         self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
-
-    @property
-    def ends_with_fault(self) -> bool:
-        """True if neither an expectation nor a repair has followed a fault, and the steps have no fixed times."""
-        return bool(self._new_faults) and not self._scenario.timed
 
     async def run_steps(self, started_s: float = 0.0) -> str:
         """Run all steps, and return the first failure or "". Raises Failure if the lab cannot be reached.
@@ -58,7 +54,7 @@ class ScenarioRunner:
         `started_s` is when the lab started, on its clock.
         """
         if not self._scenario.timed:
-            await self._remember()
+            self._remembered = await self._lab.observe()
         for number, step in enumerate(self._scenario.steps, 1):
             if step.at_us is not None:
                 await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
@@ -73,7 +69,7 @@ class ScenarioRunner:
     async def step(self, step: ScenarioStep, number: int = 1) -> str:
         """Perform one step, and return why it failed or "". Raises Failure as `run_steps` does."""
         if step.remember:
-            await self._remember()
+            self._remembered = await self._lab.observe()
         if step.action is not None:
             try:
                 await self._act(step.action, step, number)
@@ -89,14 +85,8 @@ class ScenarioRunner:
             what = "did not hold" if expect.hold else f"was not seen within {expect.within_s:g} s"
             return f"step {number} {what}: {missing}"
         if expect != Expectation(expect.within_s, answered=True):
-            self._new_faults = 0
+            self.expected_until_s = max(self.expected_until_s, self._lab.clock.now_s())
         return ""
-
-    async def _remember(self) -> None:
-        """Observe the lab for later comparisons. Its rejected writes are counted only if a step asks for them."""
-        expectations = (step.expect for step in self._scenario.steps if step.expect is not None)
-        refusals = (Expectation(0.0, refused=expect.refused) for expect in expectations if expect.refused)
-        self._remembered = await self._lab.observe(next(refusals, None))
 
     async def recover(self, at_least_s: float = 0.0) -> str:
         """Repair the lab if it is not healthy, and wait for it. Return why it has not recovered, or "".
@@ -131,14 +121,9 @@ class ScenarioRunner:
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
             why = " (the simulator has none)" if action == KillProcess(ORCHESTRATOR) else ""
             self.no_effect.append(f"step {number} changed nothing: {describe_action(action)}{why}")
-        if isinstance(action, RepairAll):
-            self._new_faults = 0
-            self._last_repair_us = self._now_us()
-        elif isinstance(action, Fault) and injection.changed and action.IS_REPAIR:
-            self._new_faults = max(0, self._new_faults - 1)
+        if isinstance(action, RepairAll) or (isinstance(action, Fault) and injection.changed and action.IS_REPAIR):
             self._last_repair_us = self._now_us()
         elif isinstance(action, Fault) and injection.changed:
-            self._new_faults += 1
             self._last_fault_us = self._now_us()
         self._follow_guest_nodes(action)
 
@@ -151,47 +136,53 @@ class ScenarioRunner:
             self._stopped_nodes.update(name for name in guest_nodes if name.lower() == stop.group.lower())
 
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
-        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is.
-
-        If it is true at first, the steps may not have taken effect yet. What says that nothing has changed must then
-        last, or be lost and return.
-        """
-        lab = self._lab
+        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
-        stated_end_us = end_us
-        watch_until_us = end_us
-        if not expect.hold:
-            end_us += round(await lab.slack_s(expect) * US_PER_S)
-        with lab.waiting_for(f"the expectation of step {number}") as wait:
-            while True:
-                unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
-                seen = replace(await lab.observe(expect), unanswered=unanswered)
-                wait.reason = unmet(expect, seen, self._remembered)
-                is_decided = bool(wait.reason) == expect.hold
-                if wait.reason:  # from now on, a good observation shows a change
-                    watch_until_us = 0
-                elif is_decided and self._now_us() < watch_until_us:
-                    expect = self._still_uncertain(expect, has_open_request=bool(unanswered))
-                    is_decided = expect == Expectation(expect.within_s)
-                is_late = bool(wait.reason) and stated_end_us <= self._now_us() < end_us
-                if is_late and number not in self.late_steps:
-                    self.late_steps.append(number)
-                if is_decided or self._now_us() >= end_us or self._replies.problem():
-                    return wait.reason
-                await self._sleep_until(min(end_us, self._now_us() + round(lab.poll_s * US_PER_S)))
+        slack_us = 0 if expect.hold else round(await self._lab.slack_s(expect) * US_PER_S)
+        with self._lab.waiting_for(f"the expectation of step {number}") as wait:
+            # If it is true at first, the steps may not have taken effect yet.
+            seen = await self._observe(expect)
+            while not (missing := unmet(expect, seen, self._remembered)):
+                expect = expect if expect.hold else self._still_uncertain(expect, seen)
+                if expect == Expectation(expect.within_s) or not await self._next_poll(end_us):
+                    return ""
+                seen = await self._observe(expect)
+            # From now on, a good observation shows a change.
+            is_late = False
+            while missing and not expect.hold:
+                wait.reason = missing
+                is_late = self._now_us() >= end_us
+                if not await self._next_poll(end_us + slack_us):
+                    return missing
+                missing = unmet(expect, await self._observe(expect), self._remembered)
+        if is_late:
+            self.late_steps.append(number)
+        return missing
 
-    def _still_uncertain(self, expect: Expectation, *, has_open_request: bool) -> Expectation:
+    async def _observe(self, expect: Expectation) -> Observation:
+        unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
+        return replace(await self._lab.observe(expect), unanswered=unanswered)
+
+    async def _next_poll(self, end_us: int) -> bool:
+        """Wait until the next observation is due. Return False if the time is up, or a reply has failed the run."""
+        if self._now_us() >= end_us or self._replies.problem():
+            return False
+        await self._sleep_until(min(end_us, self._now_us() + round(self._lab.poll_s * US_PER_S)))
+        return True
+
+    def _still_uncertain(self, expect: Expectation, seen: Observation) -> Expectation:
         """Return the conditions of a true expectation that a recent step may yet make false."""
-        nothing = Expectation(expect.within_s)
         if expect.migration or expect.storage_migration:  # the next step is meant to interrupt it
-            return nothing
+            return Expectation(expect.within_s)
         since_us = self._now_us() - self._duration_us(expect.within_s)
-        if has_open_request or self._last_fault_us > since_us:
-            return expect.steady_state()
-        # A repair brings back health and service, but it can also move groups.
-        return expect.placement() if self._last_repair_us > since_us else nothing
+        has_open_request = bool(seen.unanswered)
+        return expect.at_risk(
+            of_loss=has_open_request or self._last_fault_us > since_us,
+            of_return=has_open_request or self._last_repair_us > max(since_us, self._last_fault_us),
+            of_move=self._last_repair_us > since_us,
+        )
 
     # Times are whole microseconds, so that a simulated run does not depend on rounding.
 

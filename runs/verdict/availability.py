@@ -5,6 +5,7 @@ A missed time limit is inconclusive if this machine's load can explain it.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from itertools import chain
 from typing import Final
@@ -364,6 +365,8 @@ def check_recovery(timeline: RunTimeline) -> CheckResult:
     limit_s = None if criteria is None else criteria.max_recovery_s
     if limit_s is not None and (problems := list(_slow_recoveries(timeline, limit_s))):
         return worst_of(problems)
+    if not timeline.recoveries and all(fault.repaired_s == math.inf for fault in timeline.faults.values()):
+        return CheckResult(RECOVERS, NOT_CHECKED, "nothing was repaired")
     if not timeline.recoveries:
         return CheckResult(RECOVERS, PASSED, f"no outage lasted for {limit_s:g} s after a repair")
     longest_s = max(recovery.at_s - recovery.since_s for recovery in timeline.recoveries)

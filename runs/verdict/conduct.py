@@ -28,7 +28,9 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     if effective:
         return CheckResult(TESTED, PASSED, f"{effective} of {count(len(faults), 'fault')} took effect")
     if refused := sum(fault.refused for fault in faults):  # the steps say whether that is right
-        return CheckResult(TESTED, PASSED, f"no fault took effect, but the cluster refused {count(refused, 'request')}")
+        return CheckResult(
+            TESTED, NOT_CHECKED, f"no fault took effect; the cluster refused {count(refused, 'request')}"
+        )
     criteria = timeline.began.criteria
     if criteria is None:
         return CheckResult(TESTED, NOT_CHECKED, "no fault was seen")

@@ -6,7 +6,6 @@ invariants of whole machines: no VMs run without quorum, and the cluster recover
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import WitnessResource
@@ -49,12 +48,12 @@ class ClusterChecker(Watcher):
         self._world = world
         self._violation = world.violation
         self.counts: dict[str, int] = {}
-        self.refused: Counter[str] = Counter()
+        self.refused_at_us: dict[str, int] = {}
         """Initiators that got RESERVATION CONFLICT for a write to a group's LUN."""
         self.witnesses = WitnessCheckers(world.definition.witness, self._violation)
         self._reused: set[LunId] = set()  # a cluster on wiped hosts does not know the witness of the previous one
         self.roles = ResourceChecker(world, self.counts)
-        self._disks = DiskChecker(world, self.counts, self.refused, self.roles)
+        self._disks = DiskChecker(world, self.counts, self.refused_at_us, self.roles)
         self.records = self._disks.records
         self.sectors = self._disks.sectors
         self._raft = RaftChecker(world, self.counts, self.witnesses, self._disks, self.roles)

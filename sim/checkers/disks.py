@@ -5,7 +5,6 @@ The checks use the commands that the array executed, the replies that guests and
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -48,12 +47,12 @@ class DiskChecker:
     """Checks all LUNs but the witness."""
 
     def __init__(
-        self, world: ExcusingWorld, counts: dict[str, int], refused: Counter[str], roles: ResourceChecker
+        self, world: ExcusingWorld, counts: dict[str, int], refused_at_us: dict[str, int], roles: ResourceChecker
     ) -> None:
         self._world = world
         self._violation = world.violation
         self._counts = counts
-        self._refused = refused
+        self._refused_at_us = refused_at_us
         self._roles = roles
         self.sectors = SectorChecker(world, counts)
         self._own_luns: dict[LunId, ReservationChecker] = {}
@@ -123,7 +122,7 @@ class DiskChecker:
         """Check a command that the array executed or rejected."""
         is_write = entry.command in _WRITES
         if is_write and entry.status is Status.RESERVATION_CONFLICT:
-            self._refused[entry.nexus.initiator] += 1
+            self._refused_at_us[entry.nexus.initiator] = self._world.now
             self._counts["refused writes"] = self._counts.get("refused writes", 0) + 1
         if entry.status is not Status.GOOD:
             return

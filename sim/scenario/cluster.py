@@ -76,10 +76,10 @@ class SimulatedCluster:
             for name in sorted(machine.monitor.groups()) if not machine.frozen else ():
                 running.setdefault(name, []).append(machine.name)
         names = {initiator_name(m.name): m.name for m in world.machines.values()}
-        seen = {names[name]: writes for name, writes in world.checker.refused.items() if name in names}
+        seen = {names[name]: at_us for name, at_us in world.checker.refused_at_us.items() if name in names}
         where = {name: tuple(nodes) for name, nodes in running.items()}
         if leader is None:
-            return Observation(running=where, refused=seen)
+            return Observation(running=where, refused_at_us=seen)
         if expect is not None and (expect.migration or expect.storage_migration or expect.witness):
             cluster = cluster_view(world)
         else:
@@ -87,7 +87,7 @@ class SimulatedCluster:
         facts = world.facts if expect is not None and expect.migration else ()
         online = (fact for fact in facts if fact.kind is FactKind.VM_ONLINE)
         starts = {(str(f.get("group")), int(f.get("fencing_token") or 0)): f.code for f in online}
-        return replace(observation_of(cluster, starts), running=where, refused=seen)
+        return replace(observation_of(cluster, starts), running=where, refused_at_us=seen)
 
 
 class OneCluster:

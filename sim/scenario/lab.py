@@ -38,7 +38,7 @@ class SimulatedScenarioLab:
 
     poll_s = POLL_US / US_PER_S
 
-    def __init__(self, scenario: Scenario, seed: int) -> None:
+    def __init__(self, scenario: Scenario, seed: int, slack_s: float = 0.0) -> None:
         self.world = simulated_lab(
             scenario.lab, seed, requests_every_s=scenario.requests_every_s, cluster_id=scenario.name
         )
@@ -48,6 +48,7 @@ class SimulatedScenarioLab:
         self.recorder: SimulatedRecorder | None = None
         self.reason = ""
         self._scenario = scenario
+        self._slack_s = slack_s
         for cluster in self.world.clusters:
             cluster.injector.luns.is_like_hvc = not scenario.timed
 
@@ -123,7 +124,7 @@ class SimulatedScenarioLab:
         return replace(seen, problems=tuple(self.world.problems()))
 
     async def slack_s(self, expect: Expectation) -> float:
-        return 0.0
+        return self._slack_s
 
     async def problem(self, find: FindProblems, *, wait: bool, at_least_s: float = 0.0) -> str:
         def describe() -> str:

@@ -6,7 +6,9 @@ multiplied by the lab's time scale.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import takewhile
 
 from model.errors import Exit, Failure
 from model.history.facts import Fact
@@ -14,6 +16,7 @@ from model.lab.lab import LAB_TIME_SCALE
 from model.lab.scenario_file import Scenario
 from model.scenario.criteria import Criteria
 from model.scenario.faults import Fault
+from model.scenario.scenario import ScenarioStep
 from model.status.redundancy import warning_line
 from model.values import replace
 from runs.clock import run_in_virtual_time
@@ -31,7 +34,7 @@ from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
 from .cluster import HEALTHY_WITHIN_S
-from .lab import SimulatedScenarioLab
+from .lab import OPERATION_TIMEOUT_S, SimulatedScenarioLab
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +57,8 @@ def require_simulated(*scenarios: Scenario) -> None:
     found = []
     for scenario in scenarios:
         for number, step in enumerate(scenario.steps, 1):
-            if isinstance(step.action, Fault) and step.action.not_simulated:
-                found.append(f"{scenario.name}: step {number}: {step.action.not_simulated}")
+            if reason := _why_not_simulated(step):
+                found.append(f"{scenario.name}: step {number}: {reason}")
     if found:
         text = "\n".join(["only a running lab can do this; nothing was simulated", *found])
         raise Failure(Exit.USAGE, text, "run it with `hvc run FILE`")
@@ -92,6 +95,25 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
     )
 
 
+def late_steps(scenario: Scenario, last: int) -> list[int]:
+    """Return the steps, up to number `last`, for which the cluster's own timers take longer than `within_s`.
+
+    Steps after one that the simulator cannot play are not examined.
+    """
+    steps = tuple(takewhile(lambda step: not _why_not_simulated(step), scenario.steps[:last]))
+    scenario = replace(scenario, steps=steps)
+    lab = SimulatedScenarioLab(scenario, 1 if scenario.seed is None else scenario.seed, slack_s=OPERATION_TIMEOUT_S)
+    runner = ScenarioRunner(scenario, lab)
+    if not lab.start():
+        with suppress(InvariantViolation):  # `hvc sim run` reports it
+            run_in_virtual_time(runner.run_steps())
+    return runner.late_steps
+
+
+def _why_not_simulated(step: ScenarioStep) -> str:
+    return step.action.not_simulated if isinstance(step.action, Fault) else ""
+
+
 def _request_s(scenario: Scenario) -> float:
     """Return the virtual time that a client's timeout is worth at the timing that `hvc run` would use."""
     recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
@@ -114,6 +136,10 @@ async def _conclude(
     """Return the verdict. A world that has violated an invariant is not `is_intact`, and runs no further."""
     steps = len(scenario.steps)
     recorder.begin()  # the lab may never have become healthy
+    if (stated := scenario.criteria) is not None and (stated.max_downtime_s or stated.max_recovery_s):
+        time_scale = stated.time_scale or LAB_TIME_SCALE
+        if time_scale != scenario.lab.properties.time_scale:
+            recorder.note(f"the limits apply at a time scale of {time_scale:g}, and were converted to virtual seconds")
     try:
         if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
             await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))

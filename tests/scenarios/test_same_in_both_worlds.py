@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 
+from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
@@ -14,8 +16,9 @@ from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.records import FaultBegan, HistoryRecord
-from sim.scenario.run import run
+from sim.scenario.run import late_steps, run
 from tests.orchestrator.scenario.verdict import assert_passes
+from tests.support.hvc import Hvc
 
 STEPS = {
     "hidden LUN is left to the cluster": """
@@ -550,3 +553,65 @@ def test_vm_without_another_host_fails_only_if_a_freeze_costs_it_its_own(frozen_
 )
 def test_expectation_is_not_met_by_another_vm_or_an_earlier_event(steps: str, reason: str) -> None:
     assert reason in run(scenario(steps)).problem
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        """{ do = "kill", target = "HyperV-3", wait_s = 30 },
+           { do = "start", target = "HyperV-3", expect = { within_s = 60, node = "HyperV-3", state = "DOWN" } }""",
+        """{ do = "offline", name = "D1", retry = true },
+           { do = "online", name = "D1", expect = { within_s = 60, down = "D1" } }""",
+        """{ do = "pause", name = "HyperV-3", retry = true },
+           { do = "resume", name = "HyperV-3", expect = { within_s = 60, node = "HyperV-3", state = "PAUSED" } }""",
+    ],
+)
+def test_expectation_that_something_stays_down_waits_for_its_return(steps: str) -> None:
+    assert "step 2 was not seen" in run(scenario(steps)).problem
+
+
+def test_unrelated_repair_does_not_end_the_wait_for_a_last_fault() -> None:
+    verdict = simulated("""
+        lab = { nodes = 5, vms = 1, vm.D1 = { possible = [1] } }
+        step = [
+            { do = "kill", target = "HyperV-5", expect = { within_s = 30, node = "HyperV-5", state = "DOWN" } },
+            { do = "cut", target = "HyperV-1", links = "bus" },
+            { do = "start", target = "HyperV-5" },
+        ]
+    """)
+    assert f"not checked: {FAILS_OVER}" in verdict.headline
+
+
+@pytest.mark.parametrize(("condition", "is_met"), [('down = "Orders"', True), ('not_on = "G1"', False)])
+def test_expectation_about_a_guest_cluster_without_a_leader(condition: str, is_met: bool) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 0, guests = 2, guest_roles = ["Orders"] }}
+        step = [
+            {{ do = "power_vm", vm = "G1", action = "turn-off", retry = true }},
+            {{ do = "power_vm", vm = "G2", action = "turn-off", retry = true }},
+            {{ expect = {{ within_s = 60, {condition} }} }},
+        ]
+    """)
+    assert (verdict.problems == []) is is_met
+
+
+def failover_within(seconds: int) -> str:
+    return f"""
+        {{ remember = true, do = "freeze", target = "HyperV-1", expect = {{ within_s = {seconds}, moved = "D1" }} }},
+        {{ do = "repair" }},
+    """
+
+
+@pytest.mark.parametrize(("within_s", "late"), [(2, [1]), (60, [])])
+def test_simulator_tells_which_steps_the_timers_make_late(within_s: int, late: list[int]) -> None:
+    assert late_steps(scenario(failover_within(within_s)), 2) == late
+
+
+@pytest.mark.system
+@pytest.mark.independent
+def test_extra_time_on_processes_does_not_hide_timers_that_are_too_slow(tmp_path: Path) -> None:
+    file = tmp_path / "short.toml"
+    file.write_text(f'why = "a test"\nlab = {{ nodes = 3, vms = 1 }}\nstep = [{failover_within(2)}]')
+    finished = Hvc(tmp_path)("run", "--json", str(file))
+    assert finished.returncode == Exit.FAILED
+    assert json.loads(finished.stdout)["problem"].startswith("step 1 was met only after its `within_s`")

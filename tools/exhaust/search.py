@@ -248,7 +248,7 @@ class Search:
         report = self.report
         report.ends += 1
         report.served += any(fencing_token > self._fencing_token for fencing_token, _ in world.clients.serving.values())
-        report.refused += bool(world.checker.refused)
+        report.refused += bool(world.checker.refused_at_us)
 
     def _broke(self, state: _State, choice: Transition, error: AssertionError) -> None:
         self.report.broken = str(error) or repr(error)

@@ -108,6 +108,7 @@ def run(
     hvc run --transport iscsi --transport fc late-write-refused
     """
     from orchestrator.launch.compose_project import IMAGE
+    from orchestrator.scenario.lab import require_real
     from orchestrator.scenario.run import run as run_in_new_lab
     from orchestrator.scenario.run import run_in_running_lab
 
@@ -127,6 +128,7 @@ def run(
     else:
         scenarios = _read_for_running_lab(files, driver, trust=trust)
         compose = selector.uses_compose
+    require_real(*scenarios, in_containers=compose)
 
     def print_step(text: str) -> None:
         if verbose:
@@ -144,11 +146,9 @@ def run(
 
 def _read_for_new_labs(files: Sequence[Path], lab_file: Path | None, *, trust: bool, secure: bool) -> list[Scenario]:
     from orchestrator.launch.launcher import secured
-    from orchestrator.scenario.lab import require_real
 
     lab = read_lab(lab_file) if lab_file else None
     scenarios = [read_scenario(file, lab) for file in files]
-    require_real(*scenarios)
     if lab_file is not None and lab is not None:
         require(lab_request(lab_file, lab), *map(request_without_lab, files, scenarios), consent=trust)
     else:
@@ -159,7 +159,6 @@ def _read_for_new_labs(files: Sequence[Path], lab_file: Path | None, *, trust: b
 def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool) -> list[Scenario]:
     """Read scenarios, and check their names against the running lab. Their own labs are ignored."""
     from frontends.running_lab import lab_for_scenarios
-    from orchestrator.scenario.lab import require_real
     from orchestrator.scenario.run import attached, attacking, until_healthy
 
     async def current_lab() -> Lab:
@@ -170,7 +169,6 @@ def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool)
     with reporting(progress):
         lab = asyncio.run(current_lab())
     scenarios = [read_scenario(file, lab) for file in files]
-    require_real(*scenarios)
     require(*map(request_without_lab, files, scenarios), consent=trust)
     return scenarios
 
@@ -192,7 +190,7 @@ def _play_all(
             if len(scenarios) > 1:
                 click.echo(f"{number} of {len(scenarios)}: {scenario.name}", err=True)
             with reporting(progress if scenario.lab.real_vms else None):  # a guest can take minutes to boot
-                result = await play(scenario)
+                result = _with_timers_checked(scenario, await play(scenario))
             cases.append(
                 JunitCase(result.name, result.verdict.outcome, result.broken, result.seconds, _details(result))
             )
@@ -208,6 +206,23 @@ def _play_all(
         if status is None:
             raise KeyboardInterrupt
     return status
+
+
+def _with_timers_checked(scenario: Scenario, result: ScenarioResult) -> ScenarioResult:
+    """Fail a step that was late because of the cluster's timers. The extra time is only for a slow machine."""
+    if result.broken or not result.late_steps:
+        return result
+    from runs.verdict.check import FAILED, CheckResult
+    from runs.verdict.conduct import EXPECTED
+    from sim.scenario.run import late_steps
+
+    late = set(result.late_steps).intersection(late_steps(scenario, max(result.late_steps)))
+    if not late:
+        return result
+    text = f"step {min(late)} was met only after its `within_s`, and the simulator shows that the timers take longer"
+    failed = CheckResult(EXPECTED, FAILED, text, "raise `within_s`, or shorten the cluster's timers")
+    checks = tuple(failed if check.name == EXPECTED else check for check in result.verdict.checks)
+    return replace(result, verdict=replace(result.verdict, checks=checks))
 
 
 def _details(result: ScenarioResult) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -85,6 +86,18 @@ async def test_silent_array_is_given_up_at_link_down_time(san: SanProcess) -> No
         san.signal(signal.SIGSTOP)
         assert await a.execute(Read(0, 1)) == UNKNOWN
         san.signal(signal.SIGCONT)
+
+
+async def test_reply_that_arrives_while_the_host_is_frozen_does_not_end_the_session(san: SanProcess) -> None:
+    async with host("a", san) as a:
+        set_link_down_time(a.initiator, PATH, 0.5)
+        san.signal(signal.SIGSTOP)
+        result = a.submit(Read(0, 1))
+        await asyncio.sleep(0.05)
+        san.signal(signal.SIGCONT)
+        time.sleep(1.5)  # noqa: ASYNC251 - the event loop stands still, as in a frozen process
+        assert (await result).status is Status.GOOD
+        assert (await a.execute(Read(0, 1))).status is Status.GOOD
 
 
 async def test_pings_do_not_extend_the_wait_for_a_dropped_command(san: SanProcess) -> None:

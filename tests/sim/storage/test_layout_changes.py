@@ -199,7 +199,7 @@ def test_frozen_host_of_a_removed_vm_cannot_write_to_its_successor(volumes: int)
     new = lab.world.definition.groups[0]
     assert (new.disk.lun, new.disk.extent) == (old.disk.lun, old.disk.extent)
     lab.do(ThawProcess("HyperV-1"), seconds=10)
-    assert lab.world.checker.refused
+    assert lab.world.checker.refused_at_us
     assert lab.world.machines[database_of(lab).groups["D1"].owner].vms["D1"].core.boots == 1
     assert_serves(lab)
 
