@@ -183,11 +183,12 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
     groups, running = {}, dict[str, tuple[str, ...]]()
     keys = {role.name: role.key for role in cluster.definition.groups}
     for group in cluster.groups:
-        own, migration, storage = cluster.on_owner(group), "", ""
-        if own is not None:
+        migration = ""
+        if (own := cluster.on_owner(group)) is not None:
             started = online_codes.get((own.name, own.fencing_token), "")
             migration = _LIVE_MIGRATION.get(own.migration) or _STARTED_BY.get(started, "")
-            storage = "" if own.storage_move is None else own.storage_move.state.value
+        # The owner may still report the previous storage migration.
+        storage = "" if group.storage_move is None else group.storage_move.state.value
         owner = cluster.node_name(group.owner)
         groups[group.name] = GroupObservation(
             group.state.name, owner, group.fencing_token, group.lun, migration, storage, keys.get(group.name, "")
@@ -341,7 +342,7 @@ def _event_problem(expect: Expectation, seen: Observation, remembered: Observati
             return f"the array has not rejected any write from {node} since the last `remember`"
     for event_id in expect.logged:
         if seen.logged_at_us.get(event_id, 0) <= remembered.at_us:
-            return f"no running node has logged event {event_id}"
+            return f"no running host has logged event {event_id}"
     return ""
 
 

@@ -269,6 +269,8 @@ class LabFaultInjector:
         self._progress(f"request {reply}")
         if reply.code == OK:
             await self._after(Submit(operation))
+            with suppress(Failure):  # the next step needs the new sites and names, which a poll caches
+                await self._observer.poll_all()
         return reply
 
     async def _submit(self, submit: Submit) -> None:

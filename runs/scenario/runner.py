@@ -13,10 +13,11 @@ from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import BreakVm, Fault, KillProcess, RepairAll
 from model.scenario.injection import stop_in
-from model.scenario.replies import ExpectedReplies
-from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
+from model.scenario.replies import NO_REPLY, ExpectedReplies, PollReply, RequestReply
+from model.scenario.scenario import OK, Expectation, Observation, ScenarioStep, unmet
 from model.scenario.targets import ORCHESTRATOR, OTHER_SIDE
 from model.status import health
+from model.storage.location import OrderState
 from model.values import replace
 
 from .lab import ScenarioLab
@@ -115,7 +116,11 @@ class ScenarioRunner:
 
     async def _act(self, action: Action, step: ScenarioStep, number: int) -> None:
         injection = await self._lab.inject(action)
-        self._replies.add(number, step, injection.reply)
+        reply = injection.reply
+        match action:
+            case Submit(op.MoveStorage(vm), retry=True) if not self._scenario.timed:
+                reply = await self._end_of_storage_migration(vm, reply)
+        self._replies.add(number, step, reply)
         self._other_side = injection.other_side or self._other_side
         # The requests that `repair` sends take effect later.
         if isinstance(action, Fault) and not isinstance(action, RepairAll) and not injection.changed:
@@ -126,6 +131,22 @@ class ScenarioRunner:
         elif isinstance(action, Fault) and injection.changed:
             self._last_fault_us = self._now_us()
         self._follow_guest_nodes(action)
+
+    async def _end_of_storage_migration(self, vm: str, first_reply: PollReply) -> PollReply:
+        """Wait as the command does, and return the result. The cluster replies as soon as the move has started."""
+        started = first_reply()
+        if started is None or started.code != OK:
+            return first_reply
+        end_us = self._now_us() + LAST_REPLIES_S * US_PER_S
+        while True:
+            seen = await self._lab.observe()
+            state = next((row.storage_migration for name, row in seen.groups.items() if name.lower() == vm.lower()), "")
+            if state == OrderState.COMPLETED.value:
+                return first_reply
+            if state in (OrderState.FAILED.value, OrderState.CANCELLED.value):
+                return lambda: RequestReply("failed", f"the storage migration of {vm} ended as {state!r}")
+            if not await self._next_poll(end_us):
+                return lambda: RequestReply(NO_REPLY, f"the storage migration of {vm} has not ended")
 
     def _follow_guest_nodes(self, action: Action) -> None:
         nested = self._scenario.nested

@@ -77,6 +77,7 @@ class HostedVm(SimulatedVm):
     def __init__(self, world: HostWorld, machine: Machine, effect: ef.StartVm) -> None:
         super().__init__(world, machine, effect)
         self.injected = SimulatedSystemDisk()
+        self._is_suspended = False
         self._listener = world.vm_listener
 
     @property
@@ -96,6 +97,9 @@ class HostedVm(SimulatedVm):
             self._listener.held(self, "move")
         elif isinstance(event, gio.ShutDown):
             self._listener.off(self)
+        elif isinstance(event, gio.Suspend):
+            self._is_suspended = event.suspended
+            self._pass_on_suspension()
         super().handle(event)
         if isinstance(event, gio.Continue) and not self._over:
             self._listener.released(self, "move")
@@ -103,6 +107,13 @@ class HostedVm(SimulatedVm):
     def _online(self, effect: gio.VmOnline) -> None:
         super()._online(effect)
         self._listener.came_up(self, effect)
+        self._pass_on_suspension()  # a paused VM stays paused after a move
+
+    def _pass_on_suspension(self) -> None:
+        if self._is_suspended:
+            self._listener.held(self, "pause")
+        else:
+            self._listener.released(self, "pause")
 
     def _stopped(self, effect: gio.Stopped) -> None:
         if effect.cause in ("moved", "saved"):

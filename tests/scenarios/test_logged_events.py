@@ -22,7 +22,7 @@ expect = { within_s = 30, logged = 1135 }
 def test_event_from_before_the_last_remember_does_not_count() -> None:
     again = "[[step]]\nremember = true\nexpect = { within_s = 30, logged = 1135 }\n"
     assert run(parse("once", KILL), 1).problem == ""
-    assert "no running node has logged event 1135" in run(parse("twice", KILL + again), 1).problem
+    assert "no running host has logged event 1135" in run(parse("twice", KILL + again), 1).problem
 
 
 def test_event_that_no_node_can_log_is_refused() -> None:

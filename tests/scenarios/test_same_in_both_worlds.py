@@ -24,7 +24,7 @@ STEPS = {
     "hidden LUN is left to the cluster": """
         { do = "add_disk", disk = "LUN 9", size = "16 MiB", retry = true },
         { do = "mask_lun", lun = 9 },
-        { do = "move_storage", vm = "D1", to = "LUN 9", retry = true },
+        { do = "move_storage", vm = "D1", to = "LUN 9", retry = true, reply = "failed" },
         { expect = { within_s = 60, online = "D1", storage_migration = "failed" } },
     """,
     "hidden LUN cannot be surveyed": """
@@ -48,6 +48,13 @@ STEPS = {
         { do = "add_vm", name = "Large", storage = "Volume1", size = "32 MiB", retry = true },
         { do = "add_vm", name = "Last", storage = "Volume1", size = "8 MiB", retry = true },
         { expect = { within_s = 60, served = "Last" } },
+    """,
+    "storage migration has ended before the next step": """
+        { do = "add_volume", disk = "LUN 8", size = "64 MiB", retry = true },
+        { do = "add_volume", disk = "LUN 9", size = "64 MiB", retry = true },
+        { do = "move_storage", vm = "D1", to = "Volume1", retry = true },
+        { do = "move_storage", vm = "D1", to = "Volume2", retry = true },
+        { do = "remove_volume", volume = "Volume1", retry = true },
     """,
     "VM stays paused": """
         { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
@@ -205,6 +212,20 @@ FILES = {
             { do = "kill", target = "all" },
             { do = "start", target = "HyperV-3", mode = "force-quorum", wait_s = 200 },
             { do = "start", target = "all", wait_s = 40 },
+        ]
+    """,
+    "host belongs to its new site at the next step": """
+        lab = { nodes = 5, vms = 1, sites = ["Paris", "Paris", "Rome", "Rome", "Rome"], profile = "ws2022" }
+        step = [
+            { do = "set_node", name = "HyperV-1", site = "Rome", retry = true },
+            { do = "kill", target = "site:Paris", expect = { within_s = 30, hold = true, served = "D1" } },
+        ]
+    """,
+    "guest node stands still while its VM is paused": """
+        lab = { nodes = 3, vms = 0, guests = 2, guest_roles = ["Orders"] }
+        step = [
+            { do = "move", vm = "Orders", to = "G1", retry = true, reply = "any" },
+            { remember = true, do = "pause_guests", vms = ["G1"], expect = { within_s = 60, moved = "Orders" } },
         ]
     """,
     "limit without a time scale": """

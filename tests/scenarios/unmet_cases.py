@@ -64,7 +64,7 @@ CASES: Final = {
         'online = ["D2"], storage_migration = "completed"', "the storage migration of D2 is 'none'"
     ),
     "witness": UnmetCase('witness = "file-share"', "the witness is 'disk:1'"),
-    "logged": UnmetCase("logged = 1135", "no running node has logged event 1135"),
+    "logged": UnmetCase("logged = 1135", "no running host has logged event 1135"),
     "refused": UnmetCase('refused = ["HyperV-1"]', "the array has not rejected any write from HyperV-1"),
 }
 """Keyed by the fields of `Expectation`. `answered` needs a request in progress, and so has its own scenario."""
