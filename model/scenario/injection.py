@@ -88,6 +88,8 @@ class OwedRepairs:
     def __init__(self) -> None:
         self._repairs: list[Fault] = []
         self._undoing: set[op.Operation] = set()  # what would undo the operations since the last full repair
+        self.spared: Collection[op.Operation] = ()
+        """The `readmissions` that would undo what an operator did before the run."""
 
     def __bool__(self) -> bool:
         return bool(self._repairs)
@@ -114,8 +116,8 @@ class OwedRepairs:
             self._undoing.add(repair.operation)
 
     def still_due(self, requests: Iterable[op.Operation]) -> list[op.Operation]:
-        """Return those `readmissions` that undo no later step."""
-        return [request for request in requests if request not in self._undoing]
+        """Return those `readmissions` that undo no later step, and nothing from before the run."""
+        return [request for request in requests if request not in self._undoing and request not in self.spared]
 
     def unchecked_luns(self, submit: Submit) -> Collection[int]:
         """Return the LUNs that a step leaves to the nodes. A scenario hides a LUN to see what the cluster does."""

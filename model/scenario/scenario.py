@@ -182,7 +182,7 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
     """
     groups, running = {}, dict[str, tuple[str, ...]]()
     keys = {role.name: role.key for role in cluster.definition.groups}
-    for group in cluster.groups:
+    for group in cluster.groups if cluster.quorum else ():  # without quorum, the last known states may be stale
         migration = ""
         if (own := cluster.on_owner(group)) is not None:
             started = online_codes.get((own.name, own.fencing_token), "")

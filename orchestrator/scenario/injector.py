@@ -42,6 +42,7 @@ from model.scenario.injection import ROLE_TIMEOUT_S, NodeRoles, NoSuchRole, Owed
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.scenario.targets import LEADER, OWNER_OF, is_role
+from model.status.view import View
 from model.values import replace
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.driver.chaos import FaultsDisabled
@@ -329,13 +330,7 @@ class LabFaultInjector:
         while clear < 2:
             best = (await self._observer.poll_all()).best
             rows = best.nodes if best is not None and best.quorum else ()
-            requests = readmissions(
-                paused=(row.name for row in rows if row.state is NodeState.PAUSED),
-                evicted=(row.name for row in rows if row.outside),
-                quarantined=(row.name for row in rows if row.status is NodeStatus.QUARANTINED),
-                volumes=best.volumes if best is not None and rows else (),
-            )
-            requests = self.owed.still_due(requests)
+            requests = self.owed.still_due(readmissions_in(best))
             if rows:
                 joining &= {row.name for row in rows if not row.active}
                 joining -= set(await self._in_state(ProcessState.DEAD))
@@ -343,6 +338,18 @@ class LabFaultInjector:
             for request in requests:
                 await self._reply(request, reply_to(OutgoingRequest(self._observer, request).once()))
             await asyncio.sleep(RETRY_S)
+
+
+def readmissions_in(best: View | None) -> list[op.Operation]:
+    """Return the `readmissions` for the state that a node reports. There are none without quorum."""
+    if best is None or not best.quorum:
+        return []
+    return readmissions(
+        paused=(row.name for row in best.nodes if row.state is NodeState.PAUSED),
+        evicted=(row.name for row in best.nodes if row.outside),
+        quarantined=(row.name for row in best.nodes if row.status is NodeStatus.QUARANTINED),
+        volumes=best.volumes,
+    )
 
 
 def _roles(snapshot: Snapshot) -> NodeRoles:

@@ -47,7 +47,7 @@ from runs.verdict.records import HOSTS
 
 from . import detached
 from .cluster import ClusterUnderTest
-from .injector import Orchestrator
+from .injector import Orchestrator, readmissions_in
 from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
 from .running_lab import HEALTHY_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
@@ -144,7 +144,9 @@ async def run_in_running_lab(
     require_real(scenario)
     require_no_own_lab(scenario)
     async with attached(driver, progress) as levels, attacking(levels, "hvc run --running", progress) as claim:
-        await until_healthy(levels)  # so that the repair undoes no fault that the user injected earlier
+        # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
+        for level, snapshot in zip(levels, await until_healthy(levels), strict=True):
+            level.injector.owed.spared = readmissions_in(snapshot.best)
         try:
             return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
         finally:

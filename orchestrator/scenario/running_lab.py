@@ -11,9 +11,10 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.lab.lab import LAB_TIME_SCALE
-from model.scenario.actions import Action
-from model.scenario.faults import Fault, KillProcess, PartitionNodes, RepairAll
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import Fault, GuestFault, KillProcess, PartitionNodes, RepairAll
 from model.scenario.nested import merge_observations, shared_with, targets_nested
+from model.scenario.replies import PollReply
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
 from orchestrator.observe.readiness import boot_allowance_s
@@ -34,6 +35,10 @@ in the simulator.
 """
 
 
+def _no_request() -> None:
+    return None
+
+
 class RunningScenarioLab:
     """Implements `ScenarioLab`. `clusters` has the host cluster first. Call `end` to release its resources."""
 
@@ -44,6 +49,7 @@ class RunningScenarioLab:
         self.time_scale = clusters[0].driver.definition.properties.time_scale
         self._clusters = clusters
         self._judged = judged
+        self._unobserved_reply: PollReply = _no_request
 
     async def end(self) -> None:
         """Cancel unfinished requests and close the injectors' clients."""
@@ -71,12 +77,20 @@ class RunningScenarioLab:
             await self._inject(cluster, action)
             return
         recorder = self._judged.recorder
-        if recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
+        if self._unobserved_reply() is not None:  # a VM that has just moved must not seem to fail over
+            self._unobserved_reply = _no_request
+            await recorder.poll()
+            await self._judged.watcher.poll()
+        elif recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
             await recorder.poll()  # the new owners must be known before a lost host returns
         began_s = self.clock.now_s()
         await self._inject(cluster, action)
         age_s = self.clock.now_s() - began_s
         recorder.record_step(action, cluster.driver.definition, reply=cluster.injector.last_reply, age_s=age_s)
+        if isinstance(action, Submit):
+            self._unobserved_reply = cluster.injector.last_reply
+        if isinstance(action, GuestFault):  # only the nodes know which VMs are paused
+            await recorder.poll()
         if is_watched(action):
             await self._judged.watcher.poll()
         if isinstance(action, KillProcess) and recorder.timeline.began.criteria is not None:

@@ -84,9 +84,8 @@ def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:
 
 def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     """Pass if a failover was seen, and none that was owed was late or impossible."""
-    owed = timeline.failovers()
-    if criteria.watch:  # a host that is shut down migrates its VMs, which can happen between two observations
-        owed = [failover for failover in owed if not _was_seamless(timeline, failover)]
+    # A host that is shut down migrates its VMs, which can happen between two observations.
+    owed = [failover for failover in timeline.failovers() if not _was_seamless(timeline, failover, criteria)]
     problems = [problem for failover in owed if (problem := _failover_problem(timeline, failover))]
     # An assessment takes the place of these flaws, and knows which of them the lab file accepts.
     if (
@@ -115,7 +114,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         if _waivers(timeline):
             remedy = _KILL_ONE_HOST
         elif not _stayed_down(timeline, first):
-            remedy = "it kept serving there, so kill that host to see a failover"
+            remedy = "its client was served there in the end, so kill that host to see a failover"
         text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
         return CheckResult(FAILS_OVER, outcome, text, remedy)
     if held_up:
@@ -142,13 +141,13 @@ def _waivers(timeline: RunTimeline) -> str:
     return f"; none was owed while {' or '.join(reasons)}" if reasons else ""
 
 
-def _was_seamless(timeline: RunTimeline, failover: OwedFailover) -> bool:
+def _was_seamless(timeline: RunTimeline, failover: OwedFailover, criteria: Criteria) -> bool:
     if failover.ending is not FailoverEnding.SERVED:
         return False
     if timeline.has_migrated(failover) and not timeline.is_overdue(failover):
         return True
     around = Gap(failover.begin_s - NOTICE_S, failover.end_s)
-    return not around.covered_s(timeline.clients[failover.client].all_gaps)
+    return criteria.watch and not around.covered_s(timeline.clients[failover.client].all_gaps)
 
 
 def _design_flaws(timeline: RunTimeline) -> list[str]:
@@ -314,10 +313,17 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     if still_down := [stats.vm for stats in timeline.expected_clients() if stats.error]:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
-    interval_s = max(stats.interval_s for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE)
+    clients = [stats for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE]
+    interval_s = max(stats.interval_s for stats in clients)
     if interval_s > limit_s:
         text = f"requests every {format_seconds(interval_s)} can miss a gap of {limit_s:g} s"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, MORE_REQUESTS)
+    # A request that is sent an interval into a freeze waits only for the rest of it.
+    unseen_s = max((stats.interval_s + stats.stall_s for stats in clients if stats.stall_s < math.inf), default=0.0)
+    if unseen_s > limit_s:
+        shortest = format_seconds(unseen_s)
+        text = f"a VM that stalls for less than {shortest} may show no gap, and the limit is {limit_s:g} s"
+        return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise the limit, or the lab's time scale with it")
     return results[0] if results else CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s")
 
 

@@ -52,6 +52,7 @@ class ClientStats:
         last_write_s: When its latest acknowledged write was sent.
         error: Why the latest request failed, or "".
         sequence: The last position in the VM's journal that a reply has named.
+        stall_s: How long a request that succeeds must take to count as a gap.
     """
 
     vm: str
@@ -68,7 +69,7 @@ class ClientStats:
     last_write_s: float | None = None
     error: str = ""
     sequence: int = 0
-    _stall_s: float = math.inf
+    stall_s: float = math.inf
     _served_s: float = 0.0  # the time of the last success, or of the start
 
     def feed(self, record: ClientStarted | ClientStopped | RequestEnded) -> None:
@@ -77,7 +78,7 @@ class ClientStats:
             case ClientStarted():
                 self.kind = record.kind
                 self.interval_s = record.interval_s
-                self._stall_s = record.stall_s or math.inf
+                self.stall_s = record.stall_s or math.inf
                 if self.open_gap is None:
                     self._served_s = record.at_s
             case ClientStopped():
@@ -88,7 +89,7 @@ class ClientStats:
 
     def _request(self, request: RequestEnded) -> None:
         has_failed = request.outcome in (RequestOutcome.FAILED, RequestOutcome.UNKNOWN)
-        has_stalled = request.at_s - request.sent_s >= self._stall_s
+        has_stalled = request.at_s - request.sent_s >= self.stall_s
         if has_failed or has_stalled or self.open_gap is not None:
             self.open_gap = Gap(self._served_s, request.at_s)
         if has_failed:

@@ -127,6 +127,7 @@ class SimulatedRecorder(Recorder):
         `last_reply` is called after the block, for the reply to its operation.
         """
         run_in_virtual_time(self.read_back_before(action))
+        self._poll()  # what the previous step has changed must not seem to follow from this one
         yield
         if self._watches_faults:
             hosts, *nested = (cluster.world.definition for cluster in self.clusters)

@@ -56,6 +56,10 @@ STEPS = {
         { do = "move_storage", vm = "D1", to = "Volume2", retry = true },
         { do = "remove_volume", volume = "Volume1", retry = true },
     """,
+    "VM is down in a cluster without quorum": """
+        { do = "kill", target = "HyperV-1" },
+        { do = "kill", target = "HyperV-2", expect = { within_s = 60, down = "D1" } },
+    """,
     "VM stays paused": """
         { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
     """,
@@ -227,6 +231,11 @@ FILES = {
             { do = "move", vm = "Orders", to = "G1", retry = true, reply = "any" },
             { remember = true, do = "pause_guests", vms = ["G1"], expect = { within_s = 60, moved = "Orders" } },
         ]
+    """,
+    "short pause is a fault": """
+        verdict = {}
+        lab = { nodes = 3, vms = 1 }
+        step = [{ do = "pause_guests", vms = ["D1"] }, { do = "resume_guests", vms = ["D1"] }]
     """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
@@ -636,3 +645,54 @@ def test_extra_time_on_processes_does_not_hide_timers_that_are_too_slow(tmp_path
     finished = Hvc(tmp_path)("run", "--json", str(file))
     assert finished.returncode == Exit.FAILED
     assert json.loads(finished.stdout)["problem"].startswith("step 1 was met only after its `within_s`")
+
+
+PLANNED_MOVES = pytest.mark.parametrize(
+    "steps",
+    [
+        '{ do = "move", vm = "D1", to = "HyperV-3", retry = true }, { do = "kill", target = "HyperV-1" }',
+        '{ do = "shutdown", name = "HyperV-1", wait_s = 30 }',
+    ],
+    ids=["move and kill", "shutdown"],
+)
+NEEDS_FAILOVER = "verdict = { require_failover = true }\nlab = { nodes = 3, vms = 1, owners = [1] }"
+
+
+@PLANNED_MOVES
+def test_planned_move_is_no_failover_in_the_simulator(steps: str) -> None:
+    problems = simulated(f"{NEEDS_FAILOVER}\nstep = [{steps}]").problems
+    assert [(check.name, check.outcome) for check in problems] == [(FAILS_OVER, INCONCLUSIVE)]
+
+
+@PLANNED_MOVES
+@pytest.mark.system
+@pytest.mark.independent
+def test_planned_move_is_no_failover_on_processes(steps: str, tmp_path: Path) -> None:
+    (tmp_path / "move.toml").write_text(f'why = "a test"\n{NEEDS_FAILOVER}\nstep = [{steps}]')
+    assert Hvc(tmp_path)("run", "move.toml").returncode == Exit.INCONCLUSIVE
+
+
+def test_limit_below_the_shortest_gap_is_inconclusive() -> None:
+    verdict = simulated("""
+        requests_every_s = 0.1
+        verdict = { max_downtime_s = 0.2, time_scale = 1.0 }
+        lab = { nodes = 3, vms = 1, owners = [1] }
+        step = [{ do = "freeze", target = "HyperV-1", wait_s = 0.4 }, { do = "thaw", target = "HyperV-1" }]
+    """)
+    assert [(check.name, check.outcome) for check in verdict.problems] == [(DOWNTIME, INCONCLUSIVE)]
+
+
+@pytest.mark.system
+@pytest.mark.independent
+def test_repair_of_a_running_lab_keeps_what_an_operator_did_before(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "kill.toml").write_text(
+        'why = "a test"\nstep = [{ do = "kill", target = "leader", expect = { within_s = 60, served = "all" } }]'
+    )
+    try:
+        for command in ("new lab lab.toml", "up", "add volume", "volume redirect Volume1", "run --running kill.toml"):
+            done = hvc(*command.split())
+            assert done.returncode == Exit.OK, done.stdout + done.stderr
+        assert "FileSystemRedirected" in hvc("get", "volume", "--per-node").stdout
+    finally:
+        hvc("down", "--purge")
