@@ -225,7 +225,7 @@ class LabFaultInjector:
         scale = cluster.properties.time_scale
         try:
             result = await injection.inject(
-                fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale
+                fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale, boot_wait_s=0
             )
         except Failure as error:
             is_of_the_lab = isinstance(fault, ProcessFault | LinkFault) or isinstance(error, FaultsDisabled)

@@ -18,9 +18,7 @@ from typing import Final
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.faults import DegradeLinks
 from model.status import redundancy
-from model.status.served import CHECK_TIMEOUT_S
 from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.clients.probe import INTERVAL_S
@@ -40,6 +38,7 @@ from orchestrator.recording.recorder import RunRecorder
 from runs.recording.groups import ClientChoice
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
+from runs.scenario.lab import RealSteps
 from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
 from runs.verdict.judge import RunVerdict
@@ -49,7 +48,7 @@ from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator, readmissions_in
 from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
-from .running_lab import HEALTHY_S, RunningScenarioLab, stretched
+from .running_lab import HEALTHY_S, SLACK_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
 MAX_WORKLOAD_S: Final = 2 * 3600.0
@@ -84,12 +83,11 @@ class ScenarioResult:
     name: str
     verdict: RunVerdict
     seconds: float
+    steps: RealSteps
     no_effect: tuple[str, ...] = ()
     """A note for each step whose fault changed nothing."""
     power_cuts: tuple[str, ...] = ()
     """A warning for each guest of a real VM that lost its power."""
-    late_steps: tuple[int, ...] = ()
-    """The numbers of the steps whose expectation was met only in the extra time."""
 
     @property
     def broken(self) -> str:
@@ -225,10 +223,9 @@ async def _run_in(
             power_cuts = [] if before is None else await power_cuts_since(hosts, before)
         finally:
             await lab.end()
+    steps = RealSteps(lab.time_scale, SLACK_S, tuple(runner.late_steps), runner.failed_step)
     seconds = loop.time() - began
-    return ScenarioResult(
-        scenario.name, verdict, seconds, tuple(runner.no_effect), tuple(power_cuts), tuple(runner.late_steps)
-    )
+    return ScenarioResult(scenario.name, verdict, seconds, steps, tuple(runner.no_effect), tuple(power_cuts))
 
 
 def _recorder(
@@ -264,12 +261,6 @@ async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, s
         await judged.workload.until_exit(MAX_WORKLOAD_S)
         return await judged.conclude()
     hosts = recorder.clusters[HOSTS].observer
-    has_delay = any(isinstance(step.action, DegradeLinks) and step.action.delay for step in scenario.steps)
-    if has_delay and (time_scale := hosts.driver.definition.properties.time_scale) != 1:
-        recorder.note(
-            f"delays were multiplied by {time_scale:g}, but a VM counts as served if it replies within "
-            f"{CHECK_TIMEOUT_S:g} real seconds; to test such a delay against that limit, use --time-scale 1"
-        )
     problem = await runner.run_steps(switched_on)
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)

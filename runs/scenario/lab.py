@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias
@@ -36,6 +36,22 @@ class Injection:
             return "" if self.changed else "it changed nothing"
         reply = self.reply() or RequestReply(NO_REPLY)
         return "" if reply.code == OK else f"the request {reply}"
+
+
+@dataclass(frozen=True, slots=True)
+class RealSteps:
+    """How a real lab has played a scenario's steps.
+
+    Attributes:
+        slack_s: The extra time for each expectation, in real seconds.
+        late: The numbers of the steps that were met only in that time.
+        failed: The number of the step that has failed, or 0.
+    """
+
+    time_scale: float
+    slack_s: float
+    late: Collection[int] = ()
+    failed: int = 0
 
 
 class ScenarioLab(Protocol):

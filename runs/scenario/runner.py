@@ -32,12 +32,14 @@ class ScenarioRunner:
     Attributes:
         no_effect: A note for each step whose fault changed nothing.
         late_steps: The numbers of the steps whose expectation was met only in the lab's extra time.
+        failed_step: The number of the step that has ended the run, or 0.
         expected_until_s: Until when the steps have said what the faults must do, on the lab's clock.
     """
 
     def __init__(self, scenario: Scenario, lab: ScenarioLab) -> None:
         self.no_effect: list[str] = []
         self.late_steps: list[int] = []
+        self.failed_step = 0
         self.expected_until_s = math.inf if scenario.timed else -math.inf
         self._scenario = scenario
         self._lab = lab
@@ -54,18 +56,24 @@ class ScenarioRunner:
 
         `started_s` is when the lab started, on its clock.
         """
-        if not self._scenario.timed:
-            self._remembered = await self._lab.observe()
-        for number, step in enumerate(self._scenario.steps, 1):
-            if step.at_us is not None:
-                await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
-            problem = await self.step(step, number)
+        for number in range(1, len(self._scenario.steps) + 1):
+            problem = await self.run_step(number, started_s)
             if problem or self._replies.problem():
+                self.failed_step = number
                 return self._replies.problem() or problem
         end_us = self._now_us() + LAST_REPLIES_S * US_PER_S
         while self._replies.unanswered() and not self._replies.problem() and self._now_us() < end_us:
             await self._lab.clock.sleep(self._lab.poll_s)
         return self._replies.problem(final=True)
+
+    async def run_step(self, number: int, started_s: float = 0.0) -> str:
+        """Run the scenario's next step when it is due, and return why it failed or "". Raises Failure."""
+        step = self._scenario.steps[number - 1]
+        if number == 1 and not self._scenario.timed:
+            self._remembered = await self._lab.observe()
+        if step.at_us is not None:
+            await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
+        return await self.step(step, number)
 
     async def step(self, step: ScenarioStep, number: int = 1) -> str:
         """Perform one step, and return why it failed or "". Raises Failure as `run_steps` does."""

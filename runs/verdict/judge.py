@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -129,8 +130,8 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
     if timeline.recoveries or (criteria is not None and criteria.max_recovery_s is not None):
         yield availability.check_recovery(timeline)
     served = availability.check_served(timeline)
-    has_failed_step = timeline.steps is not None and bool(timeline.steps.problem)
-    if served.outcome is FAILED and has_failed_step and timeline.active_faults():
+    failed_s = timeline.steps.at_s if timeline.steps is not None and timeline.steps.problem else math.inf
+    if served.outcome is FAILED and any(fault.repaired_s > failed_s for fault in timeline.faults.values()):
         served = CheckResult(served.name, NOT_CHECKED, "the run ended at the failed step, with faults still in force")
     yield availability.unless_cut_off(timeline, served) if served.outcome is FAILED else served
     yield conduct.check_faults(timeline)

@@ -299,7 +299,8 @@ class FaultInjector:
         for vm in vms:
             if isinstance(fault, CutGuestPower) or (vm in paused) is isinstance(fault, ResumeGuests):
                 self._effects += 1
-                self.requests.until_answered(leader, op.PowerVm(vm, action))
+                # A reset ends only with the boot, and the next step must see that outage.
+                self.requests.until_answered(leader, op.PowerVm(vm, action), awaited=action != "reset")
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.vms]
@@ -385,7 +386,7 @@ class FaultInjector:
         if isinstance(fault, PartitionNodes):
             self.other_side = fault.other_side(world.definition)
         if isinstance(fault, DegradeLinks) and fault.duration and not fault.every:
-            world.after(fault.impairment().lasts_us, self._expire)
+            world.after(fault.impairment(time_scale=world.link_table.time_scale).lasts_us, self._expire)
 
     def _expire(self) -> None:
         """Remove the impairments that have ended, so that the checkers expect a recovery."""

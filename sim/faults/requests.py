@@ -41,6 +41,7 @@ class _Attempts:
 
     request: Request
     turn: int
+    awaited: bool
     left: int = MAX_ATTEMPTS
     reply: RequestReply | None = None
 
@@ -51,7 +52,7 @@ class SimulatedOperator:
     def __init__(self, world: CheckedWorld) -> None:
         self._world = world
         self.unfinished: list[op.Operation] = []
-        """The operations that are still being repeated."""
+        """The awaited operations that are still being repeated."""
 
     def send(self, machine: Machine, request: Request | op.Operation) -> int:
         """Deliver a request to a node, and return its ticket."""
@@ -66,10 +67,11 @@ class SimulatedOperator:
         run_id = machine.run_id
         return partial(_reply_to, machine, run_id, self.send(machine, request))
 
-    def until_answered(self, first: Machine, operation: op.Operation) -> PollReply:
+    def until_answered(self, first: Machine, operation: op.Operation, *, awaited: bool = True) -> PollReply:
         """Send a request to one node after another, and return the poll for its final reply."""
-        attempts = _Attempts(self._new(operation), list(self._world.machines).index(first.node))
-        self.unfinished.append(operation)
+        attempts = _Attempts(self._new(operation), list(self._world.machines).index(first.node), awaited)
+        if awaited:
+            self.unfinished.append(operation)
         self._attempt(attempts)
         return lambda: attempts.reply
 
@@ -104,4 +106,5 @@ class SimulatedOperator:
 
     def _finish(self, attempts: _Attempts, reply: RequestReply) -> None:
         attempts.reply = reply
-        self.unfinished.remove(attempts.request.operation)
+        if attempts.awaited:
+            self.unfinished.remove(attempts.request.operation)

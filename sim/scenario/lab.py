@@ -51,6 +51,7 @@ class SimulatedScenarioLab:
         self._slack_s = slack_s
         for cluster in self.world.clusters:
             cluster.injector.luns.is_like_hvc = not scenario.timed
+            cluster.world.link_table.time_scale = self.time_scale
 
     @property
     def owed_repairs(self) -> list[Fault]:

@@ -6,9 +6,7 @@ multiplied by the lab's time scale.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
-from itertools import takewhile
 
 from model.errors import Exit, Failure
 from model.history.facts import Fact
@@ -16,7 +14,6 @@ from model.lab.lab import LAB_TIME_SCALE
 from model.lab.scenario_file import Scenario
 from model.scenario.criteria import Criteria
 from model.scenario.faults import Fault
-from model.scenario.scenario import ScenarioStep
 from model.status.redundancy import warning_line
 from model.values import replace
 from runs.clock import run_in_virtual_time
@@ -34,7 +31,7 @@ from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
 from .cluster import HEALTHY_WITHIN_S
-from .lab import OPERATION_TIMEOUT_S, SimulatedScenarioLab
+from .lab import SimulatedScenarioLab
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +54,8 @@ def require_simulated(*scenarios: Scenario) -> None:
     found = []
     for scenario in scenarios:
         for number, step in enumerate(scenario.steps, 1):
-            if reason := _why_not_simulated(step):
-                found.append(f"{scenario.name}: step {number}: {reason}")
+            if isinstance(step.action, Fault) and step.action.not_simulated:
+                found.append(f"{scenario.name}: step {number}: {step.action.not_simulated}")
     if found:
         text = "\n".join(["only a running lab can do this; nothing was simulated", *found])
         raise Failure(Exit.USAGE, text, "run it with `hvc run FILE`")
@@ -93,25 +90,6 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
     return replace(
         result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
     )
-
-
-def late_steps(scenario: Scenario, last: int) -> list[int]:
-    """Return the steps, up to number `last`, for which the cluster's own timers take longer than `within_s`.
-
-    Steps after one that the simulator cannot play are not examined.
-    """
-    steps = tuple(takewhile(lambda step: not _why_not_simulated(step), scenario.steps[:last]))
-    scenario = replace(scenario, steps=steps)
-    lab = SimulatedScenarioLab(scenario, 1 if scenario.seed is None else scenario.seed, slack_s=OPERATION_TIMEOUT_S)
-    runner = ScenarioRunner(scenario, lab)
-    if not lab.start():
-        with suppress(InvariantViolation):  # `hvc sim run` reports it
-            run_in_virtual_time(runner.run_steps())
-    return runner.late_steps
-
-
-def _why_not_simulated(step: ScenarioStep) -> str:
-    return step.action.not_simulated if isinstance(step.action, Fault) else ""
 
 
 def _request_s(scenario: Scenario) -> float:

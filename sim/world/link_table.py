@@ -20,10 +20,12 @@ class SimulatedLinkTable:
     def __init__(self, world: Datacenter) -> None:
         self._world = world
         self.rules: tuple[LinkRule, ...] = ()
+        self.time_scale = 1.0
+        """Multiplies the times of an impairment."""
 
     def inject(self, fault: LinkFault) -> None:
         """Cut, degrade or heal links. The fault names its nodes. Raises Failure for an unknown name."""
-        self.rules = rules_after(self._world.definition, self.rules, fault, self._world.now)
+        self.rules = rules_after(self._world.definition, self.rules, fault, self._world.now, self.time_scale)
         self.apply()
 
     def cut(self, node: NodeId, kind: LinkKind, ends: Iterable[object], direction: Direction = "both") -> None:

@@ -11,12 +11,15 @@ import pytest
 from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
+from orchestrator.scenario.running_lab import SLACK_S
+from runs.scenario.lab import RealSteps
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.records import FaultBegan, HistoryRecord
-from sim.scenario.run import late_steps, run
+from sim.scenario.run import run
+from sim.scenario.timing import corrected_result
 from tests.orchestrator.scenario.verdict import assert_passes
 from tests.support.hvc import Hvc
 
@@ -231,6 +234,10 @@ FILES = {
             { do = "move", vm = "Orders", to = "G1", retry = true, reply = "any" },
             { remember = true, do = "pause_guests", vms = ["G1"], expect = { within_s = 60, moved = "Orders" } },
         ]
+    """,
+    "step sees the outage of its power cut": """
+        lab = { nodes = 3, vms = 1, vm.D1 = { boot_delay_ms = 40_000 } }
+        step = [{ do = "power_cut", vms = ["D1"], expect = { within_s = 10, unserved = "D1" } }]
     """,
     "short pause is a fault": """
         verdict = {}
@@ -632,9 +639,28 @@ def failover_within(seconds: int) -> str:
     """
 
 
-@pytest.mark.parametrize(("within_s", "late"), [(2, [1]), (60, [])])
-def test_simulator_tells_which_steps_the_timers_make_late(within_s: int, late: list[int]) -> None:
-    assert late_steps(scenario(failover_within(within_s)), 2) == late
+STALL = 'do = "degrade", target = "HyperV-1", links = "array", loss = "100%", duration = "8s"'
+FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "bus-A" },'
+
+
+@pytest.mark.parametrize(
+    ("steps", "late", "failed", "outcome"),
+    [
+        (failover_within(2), [1], 0, FAILED),
+        (failover_within(60), [1], 0, None),
+        (FROZEN_BROKER + failover_within(2), [3], 0, FAILED),
+        (FROZEN_BROKER + failover_within(60), [3], 0, None),
+        ('{ do = "freeze", target = "switch", expect = { within_s = 1, unserved = "D1" } }', [1], 0, INCONCLUSIVE),
+        (f'{{ {STALL}, expect = {{ within_s = 30, hold = true, served = "D1" }} }}', [], 0, FAILED),
+        (f'{{ {STALL}, expect = {{ within_s = 30, unserved = "D1" }} }}', [], 1, INCONCLUSIVE),
+        ('{ expect = { within_s = 30, unserved = "D1" } }', [], 1, None),
+    ],
+)
+def test_real_result_is_replaced_only_if_the_timing_has_decided_it(
+    steps: str, late: list[int], failed: int, outcome: JunitOutcome | None
+) -> None:
+    corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late, failed))
+    assert (corrected and corrected.outcome) == outcome
 
 
 @pytest.mark.system
@@ -644,7 +670,7 @@ def test_extra_time_on_processes_does_not_hide_timers_that_are_too_slow(tmp_path
     file.write_text(f'why = "a test"\nlab = {{ nodes = 3, vms = 1 }}\nstep = [{failover_within(2)}]')
     finished = Hvc(tmp_path)("run", "--json", str(file))
     assert finished.returncode == Exit.FAILED
-    assert json.loads(finished.stdout)["problem"].startswith("step 1 was met only after its `within_s`")
+    assert json.loads(finished.stdout)["problem"].startswith("step 1 was not seen within 2 s")
 
 
 PLANNED_MOVES = pytest.mark.parametrize(

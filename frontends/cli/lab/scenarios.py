@@ -190,7 +190,7 @@ def _play_all(
             if len(scenarios) > 1:
                 click.echo(f"{number} of {len(scenarios)}: {scenario.name}", err=True)
             with reporting(progress if scenario.lab.real_vms else None):  # a guest can take minutes to boot
-                result = _with_timers_checked(scenario, await play(scenario))
+                result = _with_timing_checked(scenario, await play(scenario))
             cases.append(
                 JunitCase(result.name, result.verdict.outcome, result.broken, result.seconds, _details(result))
             )
@@ -208,21 +208,18 @@ def _play_all(
     return status
 
 
-def _with_timers_checked(scenario: Scenario, result: ScenarioResult) -> ScenarioResult:
-    """Fail a step that was late because of the cluster's timers. The extra time is only for a slow machine."""
-    if result.broken or not result.late_steps:
-        return result
-    from runs.verdict.check import FAILED, CheckResult
+def _with_timing_checked(scenario: Scenario, result: ScenarioResult) -> ScenarioResult:
+    """Replace the result of the steps if it is due only to the timing of real processes."""
     from runs.verdict.conduct import EXPECTED
-    from sim.scenario.run import late_steps
+    from sim.scenario.timing import corrected_result
 
-    late = set(result.late_steps).intersection(late_steps(scenario, max(result.late_steps)))
-    if not late:
+    verdict = result.verdict
+    has_run_steps = verdict.timeline.steps is not None
+    corrected = corrected_result(scenario, result.steps) if has_run_steps else None
+    if corrected is None:
         return result
-    text = f"step {min(late)} was met only after its `within_s`, and the simulator shows that the timers take longer"
-    failed = CheckResult(EXPECTED, FAILED, text, "raise `within_s`, or shorten the cluster's timers")
-    checks = tuple(failed if check.name == EXPECTED else check for check in result.verdict.checks)
-    return replace(result, verdict=replace(result.verdict, checks=checks))
+    checks = tuple(corrected if check.name == EXPECTED else check for check in verdict.checks)
+    return replace(result, verdict=replace(verdict, checks=checks))
 
 
 def _details(result: ScenarioResult) -> tuple[str, ...]:

@@ -66,6 +66,7 @@ async def inject(
     owner: str = "",
     advise: bool = True,
     time_scale: float = 1.0,
+    boot_wait_s: float | None = None,
 ) -> OperationResult:
     """Inject a fault into a running lab, and return the result. Raises Failure as the fault's docstring describes.
 
@@ -73,13 +74,14 @@ async def inject(
 
     `owner` is the node that runs the VM of a `BreakVm`, if that is known. With `advise`, a start first polls the lab,
     so that it can tell the operator about a quarantine. `time_scale` multiplies the times of an impairment.
+    `boot_wait_s` limits the wait for the VMs after a power cut.
     """
     fault.check()
     if isinstance(fault, GuestFault):
         from . import vm_faults  # imports gRPC, which would slow down `hvc --help`
 
         async with _observing(driver, observer) as opened:
-            return await vm_faults.inject(opened, fault)
+            return await vm_faults.inject(opened, fault, boot_wait_s)
     if isinstance(fault, LinkFault):
         return await link_faults.inject(driver, fault, time_scale)
     match fault:

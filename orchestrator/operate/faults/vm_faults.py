@@ -43,8 +43,11 @@ async def with_vm_names(observer: Observer, fault: GuestFault) -> GuestFault:
     return replace(fault, vms=aimed_vms(cluster, fault.vms, members, await floating_holder(observer)))
 
 
-async def inject(observer: Observer, fault: GuestFault) -> OperationResult:
-    """Inject a fault, and return the result. Raises Failure as the fault's docstring describes."""
+async def inject(observer: Observer, fault: GuestFault, boot_wait_s: float | None = None) -> OperationResult:
+    """Inject a fault, and return the result. Raises Failure as the fault's docstring describes.
+
+    After a power cut, wait `boot_wait_s` for the VMs; by default, until they have started.
+    """
     fault = await with_vm_names(observer, fault)
     snapshot = await observer.poll()
     groups = [group for group in snapshot.groups if group.name in fault.vms]
@@ -70,7 +73,7 @@ async def inject(observer: Observer, fault: GuestFault) -> OperationResult:
             try:
                 await together(_halt(observer, group) for group in groups)
             finally:  # no guest may stay halted
-                await asyncio.shield(together(_power(observer, vm, "reset") for vm in fault.vms))
+                await asyncio.shield(together(_power(observer, vm, "reset", boot_wait_s) for vm in fault.vms))
             return OperationResult(f"cut the power of {listed(fault.vms)}, which started again")
         case KillApplications():
             if lacking := await without_application(observer, fault.vms):
@@ -95,8 +98,8 @@ async def without_application(observer: Observer, vms: Sequence[str]) -> list[st
     return [vm for vm, has_one in zip(vms, found, strict=True) if not has_one]
 
 
-async def _power(observer: Observer, vm: str, action: op.PowerAction) -> None:
-    await run(op.PowerVm(vm, action), Caller(observer, None, no_progress))
+async def _power(observer: Observer, vm: str, action: op.PowerAction, wait_s: float | None = None) -> None:
+    await run(op.PowerVm(vm, action), Caller(observer, wait_s, no_progress))
 
 
 def _require_online(groups: Sequence[GroupView]) -> None:

@@ -1,0 +1,92 @@
+"""Finds the results of a real run that are due only to its timing.
+
+Real processes run with shortened timers, but their extra time per expectation and the limit for a served request are in
+real seconds. Both are therefore far more generous than the scenario says. The simulator plays the steps as they are
+written and as the real lab has played them. With one seed for both, only the timing can make the two differ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from model.lab.embedded import at_time_scale
+from model.lab.scenario_file import Scenario
+from model.scenario.faults import Fault
+from model.scenario.scenario import Expectation, ScenarioStep
+from model.status.served import CHECK_TIMEOUT_S
+from model.values import replace
+from runs.clock import run_in_virtual_time
+from runs.scenario.lab import RealSteps
+from runs.scenario.runner import ScenarioRunner
+from runs.verdict.check import FAILED, INCONCLUSIVE, CheckResult
+from runs.verdict.conduct import EXPECTED
+from sim.world.interface import InvariantViolation
+
+from .lab import SimulatedScenarioLab
+
+_NOT_PLAYED: Final = "the simulator has not reached it"
+
+
+def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
+    """Return the result of the steps if the real lab's timing has decided it, and None if its own result stands."""
+    doubtful = list(_doubtful_steps(scenario, real))
+    if not doubtful:
+        return None
+    scenario = replace(scenario, steps=tuple(map(_simulated, scenario.steps[: doubtful[-1]])))
+    as_written = _problems(scenario, slack_s=0.0)
+    if not real.failed and not any(as_written[number] for number in doubtful):
+        return None
+    as_played = _problems(_at_time_scale(scenario, real.time_scale), real.slack_s)
+    for number in doubtful:
+        if number == real.failed:
+            return _stall_too_short(number, real) if as_played[number] and not as_written[number] else None
+        if as_written[number] and not as_played[number]:
+            text = f"{as_written[number]}; this is the simulator's result, because real timing is too coarse to see it"
+            return CheckResult(EXPECTED, FAILED, text, "see `hvc sim run --facts`")
+        if as_written[number] and number in real.late:
+            text = f"step {number} was met only after its `within_s`, and the simulator cannot tell why"
+            return CheckResult(EXPECTED, INCONCLUSIVE, text, "raise `within_s`")
+    return None
+
+
+def _doubtful_steps(scenario: Scenario, real: RealSteps) -> Iterator[int]:
+    """Yield the numbers of the steps whose real result may depend on the timing."""
+    for number, step in enumerate(scenario.steps, 1):
+        expect = step.expect or Expectation(0.0)
+        if real.failed:
+            is_doubtful = number == real.failed and bool(expect.unserved)
+        else:
+            is_doubtful = number in real.late or (bool(expect.served or expect.healthy) and expect.hold)
+        if is_doubtful:
+            yield number
+
+
+def _stall_too_short(number: int, real: RealSteps) -> CheckResult:
+    text = (
+        f"step {number} expects a stall that is shorter than {CHECK_TIMEOUT_S:g} real seconds at a time scale of "
+        f"{real.time_scale:g}, so the VM still counts as served"
+    )
+    return CheckResult(EXPECTED, INCONCLUSIVE, text, "use --time-scale 1")
+
+
+def _simulated(step: ScenarioStep) -> ScenarioStep:
+    """Return a step without a fault that only a running lab has."""
+    return replace(step, action=None) if isinstance(step.action, Fault) and step.action.not_simulated else step
+
+
+def _at_time_scale(scenario: Scenario, scale: float) -> Scenario:
+    return replace(scenario, lab=at_time_scale(scenario.lab, scale), requests_every_s=scenario.requests_every_s * scale)
+
+
+def _problems(scenario: Scenario, slack_s: float) -> dict[int, str]:
+    """Play all steps, also after one has failed. Return why each has failed or "", by its number."""
+    problems = dict.fromkeys(range(1, len(scenario.steps) + 1), _NOT_PLAYED)
+    lab = SimulatedScenarioLab(scenario, 1 if scenario.seed is None else scenario.seed, slack_s)
+    runner = ScenarioRunner(scenario, lab)
+    with suppress(InvariantViolation):  # `hvc sim run` reports it
+        if not lab.start():
+            for number in problems:
+                problems[number] = run_in_virtual_time(runner.run_step(number))
+    return problems
