@@ -47,7 +47,7 @@ from runs.verdict.records import HOSTS
 from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator, readmissions_in
-from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
+from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real, require_restorable
 from .running_lab import HEALTHY_S, SLACK_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
@@ -142,8 +142,10 @@ async def run_in_running_lab(
     require_real(scenario)
     require_no_own_lab(scenario)
     async with attached(driver, progress) as levels, attacking(levels, "hvc run --running", progress) as claim:
+        snapshots = await until_healthy(levels)
+        require_restorable(scenario, snapshots[0])
         # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
-        for level, snapshot in zip(levels, await until_healthy(levels), strict=True):
+        for level, snapshot in zip(levels, snapshots, strict=True):
             level.injector.owed.spared = readmissions_in(snapshot.best)
         try:
             return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
@@ -215,7 +217,7 @@ async def _run_in(
         lab = RunningScenarioLab(levels, judged)
         runner = ScenarioRunner(scenario, lab)
         try:
-            verdict = await _play(scenario, runner, judged, began)
+            verdict = await _play(scenario, runner, judged, began, own_lab=own_lab)
             for check in verdict.checks:
                 progress(f"{check.outcome.value}: {check.name}: {check.text}")
             if verdict.problems:
@@ -251,7 +253,9 @@ def _recorder(
     return recorder
 
 
-async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, switched_on: float) -> RunVerdict:
+async def _play(
+    scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, switched_on: float, *, own_lab: bool
+) -> RunVerdict:
     recorder = judged.recorder
     recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
     if recorded_scale not in (None, judged.criteria.time_scale):
@@ -264,6 +268,11 @@ async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, s
     problem = await runner.run_steps(switched_on)
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
+    if problem and not own_lab:
+        recorder.note(
+            "the faults were undone after the verdict, but the lab may need more, such as `hvc online` for a VM that "
+            "has failed too often; see `hvc status`"
+        )
     problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)
     return await judged.conclude(has_waited=bool(problem))
 

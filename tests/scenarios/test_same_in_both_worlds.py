@@ -722,3 +722,29 @@ def test_repair_of_a_running_lab_keeps_what_an_operator_did_before(tmp_path: Pat
         assert "FileSystemRedirected" in hvc("get", "volume", "--per-node").stdout
     finally:
         hvc("down", "--purge")
+
+
+@pytest.mark.system
+@pytest.mark.independent
+def test_scenario_damages_a_vm_of_a_running_lab_only_if_that_has_a_checkpoint(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "damage.toml").write_text("""
+        why = "a test"
+        step = [
+            { do = "break_vm", target = "D1", fault = "app-corruption", expect = { within_s = 60, unserved = "D1" } },
+            { do = "restore_checkpoint", vm = "D1", name = "good", retry = true },
+        ]
+    """)
+    try:
+        for command, status in [
+            ("new lab lab.toml", Exit.OK),
+            ("up", Exit.OK),
+            ("run --running damage.toml", Exit.REFUSED),
+            ("status --check", Exit.OK),
+            ("add checkpoint D1 --name good", Exit.OK),
+            ("run --running damage.toml", Exit.OK),
+        ]:
+            done = hvc(*command.split())
+            assert done.returncode == status, done.stdout + done.stderr
+    finally:
+        hvc("down", "--purge")

@@ -93,13 +93,14 @@ def run(
     heartbeats is declared down, so raise --time-scale on a busy machine. --compose needs Docker and the hvcluster
     image. `hvc sim run` runs the same files in virtual time.
 
-    With --running, faults are undone after each scenario, but operations are not.
+    With --running, faults are undone after each scenario, but operations and `wipe` are not. Damage to a VM's disk
+    stays too, so such a step needs a checkpoint of that VM.
 
     If you pass a lab file, it runs with a default scenario in which one host fails and then returns.
 
     Exit status: 1 if an expectation fails, an invariant is violated or an acknowledged write is lost; 2 if a fault is
-    available only in the simulator; 3 if a file is missing; 4 if a file needs --trust; 6 if a file is invalid; 9 if
-    nothing failed, but the evidence is not enough to pass.
+    available only in the simulator; 3 if a file is missing; 4 if a file needs --trust or a checkpoint; 6 if a file is
+    invalid; 9 if nothing failed, but the evidence is not enough to pass.
 
     \b
     hvc run node-killed
