@@ -246,7 +246,7 @@ def _missing_evidence(expect: Expectation, seen: Observation, remembered: Observ
     is_relative = bool(expect.stayed or expect.moved or expect.restarted)
     if unknown := sorted(seen.silent & _nodes_needed(expect, seen)):
         return f"{', '.join(unknown)} did not reply to the status query"
-    if (is_relative or expect.online or expect.not_on or expect.witness) and not seen.nodes:
+    if (is_relative or expect.online or expect.not_on or expect.node or expect.witness) and not seen.nodes:
         return "no node leads"
     if is_relative and not remembered.groups:
         return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
@@ -323,7 +323,7 @@ def _node_problem(expect: Expectation, seen: Observation) -> str:
         if running := [name for name, nodes in seen.running.items() if node in nodes]:
             return f"{node} still runs {', '.join(running)}"
     if expect.node and seen.nodes.get(expect.node) != expect.state:
-        return f"{expect.node} is {seen.nodes.get(expect.node)}, not {expect.state}"
+        return f"{expect.node} is {seen.nodes.get(expect.node, 'unknown to every leader')}, not {expect.state}"
     return ""
 
 

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 from itertools import chain, cycle
 from typing import Final
 
-from model import operations as op
 from model.errors import Exit, Failure
-from model.formats.wording import listed
 from model.lab.embedded import at_time_scale
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.actions import Submit, describe_action, name_of
-from model.scenario.faults import BreakVm, Fault, KillProcess, StartProcess
+from model.scenario.actions import describe_action, name_of
+from model.scenario.faults import Fault, KillProcess, StartProcess
 from model.scenario.targets import ARRAY, ORCHESTRATOR
-from model.status.cluster_view import ClusterView
 from model.storage.scsi import Transport
 from model.values import replace
 
@@ -90,27 +86,6 @@ def require_no_own_lab(scenario: Scenario) -> None:
         if step.action is not None and step.action.category in (KILLS_ORCHESTRATOR, CUTS_POWER):
             text = f"{scenario.name}: `{describe_action(step.action)}` needs a lab that was started for it"
             raise Failure(Exit.USAGE, text, "run it without --running")
-
-
-def require_restorable(scenario: Scenario, hosts: ClusterView) -> None:
-    """Raise Failure (REFUSED) if a step damages the disk of a running lab's VM that has no checkpoint by then."""
-    vms = {group.name for group in hosts.definition.groups if not group.resources}
-    at_risk = {group.name.lower(): group.name for group in hosts.groups if group.name in vms and not group.checkpoints}
-    for number, step in enumerate(scenario.steps, 1):
-        match step.action:
-            case Submit(op.TakeCheckpoint(vm) | op.RemoveVm(vm)):
-                at_risk.pop(vm.lower(), None)
-            case Submit(op.RenameVm(vm, new_name)) if vm.lower() in at_risk:
-                at_risk[new_name.lower()] = at_risk.pop(vm.lower())
-            case BreakVm(target, fault) as broken if broken.damages_disk:
-                spreads = fault == "virus"
-                if victims := [name for key, name in at_risk.items() if spreads or key == target.lower()]:
-                    text = (
-                        f"{scenario.name}: step {number}: `{describe_action(broken)}` would damage {listed(victims)} "
-                        "for good, because only a restore repairs it; nothing was started"
-                    )
-                    remedy = f"run `hvc add checkpoint {shlex.quote(victims[0])}` first, or omit --running"
-                    raise Failure(Exit.REFUSED, text, remedy)
 
 
 def _simulated(scenario: Scenario) -> Iterator[str]:

@@ -18,6 +18,7 @@ from typing import Final
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
+from model.scenario.restorable import require_restorable
 from model.status import redundancy
 from model.storage.scsi import Transport
 from model.values import replace
@@ -47,7 +48,7 @@ from runs.verdict.records import HOSTS
 from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator, readmissions_in
-from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real, require_restorable
+from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
 from .running_lab import HEALTHY_S, SLACK_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
@@ -143,7 +144,9 @@ async def run_in_running_lab(
     require_no_own_lab(scenario)
     async with attached(driver, progress) as levels, attacking(levels, "hvc run --running", progress) as claim:
         snapshots = await until_healthy(levels)
-        require_restorable(scenario, snapshots[0])
+        roles = {group.name for group in snapshots[0].definition.groups if group.resources}
+        vms = {group.name: bool(group.checkpoints) for group in snapshots[0].groups if group.name not in roles}
+        require_restorable(scenario.name, scenario.steps, vms)
         # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
         for level, snapshot in zip(levels, snapshots, strict=True):
             level.injector.owed.spared = readmissions_in(snapshot.best)

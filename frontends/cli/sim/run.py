@@ -41,7 +41,7 @@ from sim.scenario.run import require_simulated, run
     metavar="COUNT",
     help="Run each scenario with this many consecutive seeds.",
 )
-@click.option("--facts", is_flag=True, help="Print every recorded fact with its virtual time.")
+@click.option("--facts", is_flag=True, help="Print the facts up to the last step, with their virtual times.")
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per file and seed.")
 @junit_option
 @click.option("--console", is_flag=True, help="Step through the result in the browser.")
