@@ -45,8 +45,8 @@ def require_restorable(name: str, steps: Sequence[ScenarioStep], has_checkpoint:
                 "checkpoint to restore; nothing was started"
             )
             remedy = (
-                f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, and remove no checkpoint before a "
-                "`restore_checkpoint` with `retry = true`; or omit --running"
+                f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, or omit --running. Once the VM is damaged, "
+                "take and remove no checkpoint until a `restore_checkpoint` with `retry = true`"
             )
             raise Failure(Exit.REFUSED, text, remedy)
 

@@ -24,6 +24,8 @@ OK: Final = "ok"
 ANY_REPLY: Final = ("any",)
 """As a step's `reply`, this accepts every result. It is meant for generated scenarios."""
 NO_WITNESS: Final = "none"
+NO_LEADER: Final = "no node leads"
+"""How the result of `unmet` begins if only a leader could tell."""
 _LIVE_MIGRATION: Final = {
     MigrationState.SETUP: "starting",
     MigrationState.DATA_TRANSFER: "copying",
@@ -242,12 +244,21 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     )
 
 
+def unmet_without_leader(expect: Expectation, seen: Observation) -> str:
+    """Return what `unmet` does, for only those conditions that the nodes themselves can refute."""
+    for name in () if expect.online == ("all",) else expect.online:
+        if len(nodes := seen.running.get(name, ())) != 1:
+            return f"{name} runs on {_join(nodes)}"
+    own = Expectation(0.0, down=expect.down, served=expect.served, unserved=expect.unserved, off=expect.off)
+    return _down_problem(own, seen) or _client_problem(own, seen) or _node_problem(own, seen)
+
+
 def _missing_evidence(expect: Expectation, seen: Observation, remembered: Observation) -> str:
     is_relative = bool(expect.stayed or expect.moved or expect.restarted)
     if unknown := sorted(seen.silent & _nodes_needed(expect, seen)):
         return f"{', '.join(unknown)} did not reply to the status query"
     if (is_relative or expect.online or expect.not_on or expect.node or expect.witness) and not seen.nodes:
-        return "no node leads"
+        return NO_LEADER
     if is_relative and not remembered.groups:
         return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
     return ""
@@ -260,7 +271,7 @@ def _identity_problem(expect: Expectation, seen: Observation, remembered: Observ
     unknown = [name for name in (*_names(expect.online, seen), *compared) if name not in seen.groups]
     unknown += [node for node in expect.not_on if node not in seen.nodes]
     if unknown and seen.lacks_leader:
-        return f"no node leads the cluster of {unknown[0]}"
+        return f"{NO_LEADER} the cluster of {unknown[0]}"
     for name in (*_names(expect.online, seen), *_names(expect.down, seen), *compared):
         if seen.nodes and not seen.lacks_leader and name not in seen.groups:
             return f"no VM or role has the name {name} now"

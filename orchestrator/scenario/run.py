@@ -273,8 +273,8 @@ async def _play(
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
     if problem and not own_lab:
         recorder.note(
-            "the faults were undone after the verdict, but the lab may need more, such as `hvc online` for a VM that "
-            "has failed too often; see `hvc status`"
+            "the faults are undone after the verdict, but a VM that has failed too often still needs `hvc online`, "
+            "and one with a damaged disk needs a restore; see `hvc status`"
         )
     problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)
     return await judged.conclude(has_waited=bool(problem))

@@ -12,9 +12,9 @@ from model.formats.wording import listed
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import BreakVm, Fault, KillProcess, RepairAll
-from model.scenario.injection import stop_in
+from model.scenario.injection import ROLE_TIMEOUT_S, stop_in
 from model.scenario.replies import NO_REPLY, ExpectedReplies, PollReply, RequestReply
-from model.scenario.scenario import OK, Expectation, Observation, ScenarioStep, unmet
+from model.scenario.scenario import NO_LEADER, OK, Expectation, Observation, ScenarioStep, unmet, unmet_without_leader
 from model.scenario.targets import ORCHESTRATOR, OTHER_SIDE
 from model.status import health
 from model.storage.location import OrderState
@@ -169,18 +169,20 @@ class ScenarioRunner:
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
-        slack_us = 0 if expect.hold else round(await self._lab.slack_s(expect) * US_PER_S)
+        slack_us = round(await self._lab.slack_s(expect) * US_PER_S)
         with self._lab.waiting_for(f"the expectation of step {number}") as wait:
+            if expect.hold:
+                return await self._first_violation(expect, end_us)
             # If it is true at first, the steps may not have taken effect yet.
             seen = await self._observe(expect)
             while not (missing := unmet(expect, seen, self._remembered)):
-                expect = expect if expect.hold else self._still_uncertain(expect, seen)
+                expect = self._still_uncertain(expect, seen)
                 if expect == Expectation(expect.within_s) or not await self._next_poll(end_us):
                     return ""
                 seen = await self._observe(expect)
             # From now on, a good observation shows a change.
             is_late = False
-            while missing and not expect.hold:
+            while missing:
                 wait.reason = missing
                 is_late = self._now_us() >= end_us
                 if not await self._next_poll(end_us + slack_us):
@@ -188,7 +190,19 @@ class ScenarioRunner:
                 missing = unmet(expect, await self._observe(expect), self._remembered)
         if is_late:
             self.late_steps.append(number)
-        return missing
+        return ""
+
+    async def _first_violation(self, expect: Expectation, end_us: int) -> str:
+        """Check an expectation until a time. An election is no violation: the next leader tells what has changed."""
+        while True:
+            seen = await self._observe(expect)
+            missing = unmet(expect, seen, self._remembered)
+            awaits_leader = missing.startswith(NO_LEADER)
+            if violation := unmet_without_leader(expect, seen) if awaits_leader else missing:
+                return violation
+            election_us = self._duration_us(ROLE_TIMEOUT_S) if awaits_leader else 0
+            if not await self._next_poll(end_us + election_us):
+                return missing
 
     async def _observe(self, expect: Expectation) -> Observation:
         unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies

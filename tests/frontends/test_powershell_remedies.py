@@ -16,6 +16,7 @@ from tests.repo.tree import ROOT
 PACKAGES = ("model", "node/core", "frontends/api", "orchestrator/disks", "orchestrator/observe", "orchestrator/operate")
 NOT_FOR_SESSIONS = (
     "model/formats/", "model/lab/", "model/links/impairment", "frontends/api/guard", "frontends/api/live/monitor",
+    "model/scenario/restorable",  # only `hvc run --running` calls it
     "frontends/api/metrics/", "frontends/api/service", "frontends/api/remedies",
     "orchestrator/operate/nested/lab_health",
     "orchestrator/disks/saved_lun",

@@ -63,6 +63,11 @@ STEPS = {
         { do = "kill", target = "HyperV-1" },
         { do = "kill", target = "HyperV-2", expect = { within_s = 60, down = "D1" } },
     """,
+    "election does not violate what must hold": """
+        { do = "move", vm = "Cluster Group", to = "HyperV-3", retry = true, reply = "any", wait_s = 10 },
+        { remember = true, do = "kill", target = "HyperV-3" },
+        { expect = { within_s = 20, hold = true, stayed = "all", online = "all" } },
+    """,
     "VM stays paused": """
         { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
     """,
@@ -748,3 +753,13 @@ def test_scenario_damages_a_vm_of_a_running_lab_only_if_that_has_a_checkpoint(tm
             assert done.returncode == status, done.stdout + done.stderr
     finally:
         hvc("down", "--purge")
+
+
+@pytest.mark.parametrize("target", ["HyperV-1", "all"])
+@pytest.mark.parametrize("condition", ['stayed = "all"', 'online = "all"', 'online = "D1"'])
+def test_loss_during_an_election_violates_what_must_hold(target: str, condition: str) -> None:
+    steps = f"""
+        {{ do = "move", vm = "Cluster Group", to = "HyperV-1", retry = true, reply = "any", wait_s = 10 }},
+        {{ remember = true, do = "kill", target = "{target}", expect = {{ within_s = 1, hold = true, {condition} }} }},
+    """
+    assert run(scenario(steps)).problem.startswith("step 2 did not hold")
