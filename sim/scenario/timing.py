@@ -13,7 +13,7 @@ from typing import Final
 
 from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
-from model.scenario.faults import Fault
+from model.scenario.faults import DegradeLinks, Fault
 from model.scenario.scenario import Expectation, ScenarioStep
 from model.status.served import CHECK_TIMEOUT_S
 from model.values import replace
@@ -53,12 +53,16 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
 
 def _doubtful_steps(scenario: Scenario, real: RealSteps) -> Iterator[int]:
     """Yield the numbers of the steps whose real result may depend on the timing."""
+    has_slow_link = False
     for number, step in enumerate(scenario.steps, 1):
         expect = step.expect or Expectation(0.0)
+        has_slow_link |= isinstance(step.action, DegradeLinks)
         if real.failed:
             is_doubtful = number == real.failed and bool(expect.unserved)
         else:
-            is_doubtful = number in real.late or (bool(expect.served or expect.healthy) and expect.hold)
+            # A stall can hide in a hold, and over a slow link, every reply may come too late.
+            may_miss_stall = bool(expect.served or expect.healthy) and (expect.hold or has_slow_link)
+            is_doubtful = number in real.late or may_miss_stall
         if is_doubtful:
             yield number
 

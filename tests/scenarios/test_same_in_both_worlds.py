@@ -645,6 +645,7 @@ def failover_within(seconds: int) -> str:
 
 
 STALL = 'do = "degrade", target = "HyperV-1", links = "array", loss = "100%", duration = "8s"'
+DELAY = 'do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 10'
 FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "bus-A" },'
 
 
@@ -658,6 +659,7 @@ FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "b
         ('{ do = "freeze", target = "switch", expect = { within_s = 1, unserved = "D1" } }', [1], 0, INCONCLUSIVE),
         (f'{{ {STALL}, expect = {{ within_s = 30, hold = true, served = "D1" }} }}', [], 0, FAILED),
         (f'{{ {STALL}, expect = {{ within_s = 30, unserved = "D1" }} }}', [], 1, INCONCLUSIVE),
+        (f'{{ {DELAY}, expect = {{ within_s = 10, served = "D1" }} }}', [], 0, FAILED),
         ('{ expect = { within_s = 30, unserved = "D1" } }', [], 1, None),
     ],
 )
