@@ -486,6 +486,11 @@ class Timing:
         return int(ms * self.scale * US_PER_MS)
 
     @property
+    def longest_quorum_loss(self) -> int:
+        """How long a node that is cut off may take to find that it has no quorum."""
+        return 2 * self.detection + self.regroup + self.longest_arbitration
+
+    @property
     def shortest_detection(self) -> int:
         """The detection time within a subnet. No other detection time is shorter."""
         return self.detection_at[Distance.SAME_SUBNET]

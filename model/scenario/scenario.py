@@ -5,10 +5,12 @@ Durations are in seconds at time_scale 1.0; the runner scales them.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from model.cluster.properties import Timing
 from model.cluster.vocabulary import MigrationState
 from model.history.fact_codes import FactCode
 from model.status.cluster_view import ClusterView
@@ -174,6 +176,8 @@ class Observation:
     at_us: int = 0
     logged_at_us: Mapping[int, int] = field(default_factory=dict)
     """When each event id was last logged, on the clock of `at_us`. Empty unless an expectation asks for events."""
+    loss_shows_us: float = math.inf
+    """How long a fault may take to cost health or service, if the lab's present timing is known."""
 
 
 def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], str]) -> Observation:
@@ -204,7 +208,14 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
         dict(sorted(running.items())),
         witness="" if cluster.best is None else witness_label(cluster.best),
         witness_held=cluster.witness_holder is not None,
+        loss_shows_us=_loss_shows_us(cluster.definition.timing()),
     )
+
+
+def _loss_shows_us(timing: Timing) -> int:
+    """Allow for two of the longest timeouts in a row, such as that of a path and then that of the VM's disk."""
+    storage_us = max(timing.link_down + timing.path_grace, timing.scsi, timing.guest_disk, timing.looks_alive)
+    return 2 * max(timing.longest_quorum_loss, storage_us)
 
 
 def with_events(seen: Observation, at_us: int, events: Iterable[tuple[int, int]]) -> Observation:

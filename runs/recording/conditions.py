@@ -58,8 +58,7 @@ def _lacks_storage(cluster: ClusterView, link_faults: Sequence[LinkRule], node: 
 def onset_s(cluster: ClusterDefinition) -> float:
     """Return how long a lost process or link may take to affect a VM: until leases and paths have timed out."""
     timing = cluster.timing()
-    quorum_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
-    return max(quorum_us, timing.link_down + timing.path_grace) / US_PER_S
+    return max(timing.longest_quorum_loss, timing.link_down + timing.path_grace) / US_PER_S
 
 
 def why_blocked(lab: LabState, link_faults: Sequence[LinkRule]) -> str:

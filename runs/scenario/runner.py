@@ -221,10 +221,11 @@ class ScenarioRunner:
             return Expectation(expect.within_s)
         since_us = self._now_us() - self._duration_us(expect.within_s)
         has_open_request = bool(seen.unanswered)
+        may_still_show = self._last_fault_us > max(since_us, self._now_us() - seen.loss_shows_us)
         return expect.at_risk(
-            of_loss=has_open_request or self._last_fault_us > since_us,
+            of_loss=has_open_request or may_still_show,
             of_return=has_open_request or self._last_repair_us > max(since_us, self._last_fault_us),
-            of_move=self._last_repair_us > since_us,
+            of_move=max(self._last_fault_us, self._last_repair_us) > since_us,
         )
 
     # Times are whole microseconds, so that a simulated run does not depend on rounding.

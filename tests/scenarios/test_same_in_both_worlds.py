@@ -510,6 +510,28 @@ def test_expectation_is_not_met_before_its_step_has_taken_effect(steps: str) -> 
     assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
 
 
+def test_generous_limit_is_not_waited_for_once_the_fault_has_shown() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1 }
+        step = [
+            { do = "kill", target = "HyperV-1", wait_s = 60 },
+            { expect = { within_s = 3000, served = "all" } },
+            { do = "start", target = "HyperV-1" },
+        ]
+    """)
+    (fault,) = verdict.timeline.faults.values()
+    assert not verdict.problems
+    assert fault.repaired_s - fault.began.at_s == pytest.approx(120, abs=2)
+
+
+def test_slow_detection_is_waited_for() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1, properties = { same_subnet_delay_ms = 2000, same_subnet_threshold = 120 } }
+        step = [{ do = "partition", side = ["HyperV-1"], expect = { within_s = 900, node = "HyperV-1", state = "UP" } }]
+    """)
+    assert [check.name for check in verdict.problems if check.outcome is FAILED] == [EXPECTED]
+
+
 @pytest.mark.parametrize(
     "fault",
     [
