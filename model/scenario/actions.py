@@ -137,7 +137,7 @@ def action_of(keys: Mapping[str, Any]) -> Action:
 def describe_action(action: Action) -> str:
     """Describe a fault or operation in the words of a step, such as "cut HyperV-1 bus:A" or "move name=D1"."""
     if isinstance(action, Fault):
-        keys = {"do": action.NAME, **action.values()}
+        keys = {"do": name_of(action.kind), **action.values()}
         arguments: tuple[str, ...] = ("do", "target", "links", "vms")
     else:
         keys = keys_of(action)
@@ -147,6 +147,12 @@ def describe_action(action: Action) -> str:
         if isinstance(value, Mapping):
             words += [f"{name}={setting}" for name, setting in value.items()]
             continue
-        items = value if isinstance(value, tuple) else (f"{value:g}" if isinstance(value, float) else str(value),)
+        items = value if isinstance(value, tuple) else (_word(value),)
         words.append(" ".join(items) if key in arguments else f"{key}={','.join(items)}")
     return " ".join(words)
+
+
+def _word(value: object) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    return f"{value:g}" if isinstance(value, float) else str(value)

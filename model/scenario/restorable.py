@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from model import operations as op
@@ -29,21 +29,26 @@ class _Vm:
         return self.is_damaged and not self.has_checkpoint
 
 
-def require_restorable(name: str, steps: Sequence[ScenarioStep], has_checkpoint: Mapping[str, bool]) -> None:
+def require_restorable(
+    name: str, steps: Sequence[ScenarioStep], has_checkpoint: Mapping[str, bool], guest_nodes: Collection[str] = ()
+) -> None:
     """Raise Failure (REFUSED) unless each damaged VM keeps a checkpoint until it is restored.
 
-    `has_checkpoint` has the lab's VMs. Those that the steps add hold nothing of the user's.
+    `has_checkpoint` has the lab's VMs. Those that the steps add hold nothing of the user's. The VMs in
+    `guest_nodes` cannot be restored.
     """
     vms = [_Vm(vm, has_one) for vm, has_one in has_checkpoint.items()]
     names = {vm.name.lower(): [vm] for vm in vms}
     for number, step in enumerate(steps, 1):
         _follow(step, vms, names)
+        if step.action is None:
+            continue
+        cause = f"{name}: step {number}: `{describe_action(step.action)}` could leave"
+        if lost := [vm.name for vm in vms if vm.is_damaged and vm.name in guest_nodes]:
+            text = f"{cause} {listed(lost)} damaged, and a guest node cannot be restored; nothing was started"
+            raise Failure(Exit.REFUSED, text, "omit --running")
         if lost := [vm.name for vm in vms if vm.is_lost]:
-            assert step.action is not None, "only an action changes a VM"
-            text = (
-                f"{name}: step {number}: `{describe_action(step.action)}` could leave {listed(lost)} damaged, with no "
-                "checkpoint to restore; nothing was started"
-            )
+            text = f"{cause} {listed(lost)} damaged, with no checkpoint to restore; nothing was started"
             remedy = (
                 f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, or omit --running. Once the VM is damaged, "
                 "take and remove no checkpoint until a `restore_checkpoint` with `retry = true`"
@@ -72,7 +77,8 @@ def _follow(step: ScenarioStep, vms: Sequence[_Vm], names: dict[str, list[_Vm]])
             meant = names.get(target.lower(), [])
             for vm in meant:
                 vm.has_damaged_checkpoint |= vm.is_damaged
-                vm.has_checkpoint |= is_certain and len(meant) == 1 and not vm.is_damaged
+                vm.has_checkpoint |= len(meant) == 1 and not vm.is_damaged
+                vm.has_checkpoint &= is_certain  # one that is still being taken blocks a restore
         case Submit(op.RestoreCheckpoint(target)) if is_certain and len(names.get(target.lower(), ())) == 1:
             (vm,) = names[target.lower()]
             vm.is_damaged = vm.has_damaged_checkpoint

@@ -248,6 +248,13 @@ class MigratableProgram(Program):
         self._exited.set()
         self._report_exit(reason)
 
+    def freeze(self) -> None:
+        super().freeze()  # at once, because the VM's memory counts as unchanged from now on
+        self._send({"do": "pause"})
+
+    def thaw(self) -> None:
+        self._send({"do": "resume"})
+
     async def shut_down(self) -> bool:
         if not self.running or self._exited is None:
             return True
@@ -325,5 +332,5 @@ class MigratableProgram(Program):
         return f"hvcluster-{digest}-{self._vm}-{fencing_token}"
 
     def _send(self, message: dict[str, Any]) -> None:
-        if self._writer is not None:
+        if self._writer is not None and not self._writer.is_closing():
             self._writer.write(json.dumps(message).encode() + b"\n")

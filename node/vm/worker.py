@@ -7,9 +7,11 @@ adopted program keeps its memory, its port and its disk URL. Requests to that UR
 The host and the worker exchange JSON lines:
 
 - The host sends {"host": PID, "disk": "HOST:PORT", "name": ...}, and later {"do": "leave"} to stop the program or
-  {"do": "free"} to release it.
+  {"do": "free"} to release it. {"do": "pause"} and {"do": "resume"} follow the state of the VM.
 - The worker sends {"port": N, "mark": ...} when the program is ready, and {"ended": ...} when the program exits.
 - Every host except the first must wait for OFFER before sending. A host that times out waiting for it sends nothing.
+
+The program runs only while its host runs, its VM is not paused, and no fault has frozen it (`guest_signals`).
 
 An abstract socket has no permissions, so the worker and the next host each check the other's user.
 """
@@ -26,10 +28,10 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal, TypeAlias
 
 from model.formats import canonical_json
-from runtime.process import local_peer, process_table, ready
+from runtime.process import guest_signals, local_peer, process_table, ready
 from runtime.process.child import Child
 
 from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, signal_all
@@ -41,6 +43,8 @@ POLL_INTERVAL_S: Final = 0.02
 
 Writes that the VM makes in the meantime are late, and are fenced like any other late write.
 """
+
+_Hold: TypeAlias = Literal["host", "vm", "fault"]
 
 
 class Worker:
@@ -60,9 +64,13 @@ class Worker:
         self._port: int | None = None
         self._program: subprocess.Popen[bytes] | None = None
         self._connections: set[asyncio.StreamWriter] = set()
+        self._holds: set[_Hold] = set()  # the reasons why the program is frozen
 
     async def run(self, first: socket.socket) -> None:
         """Run the program until it exits. `first` is the connection to the first host."""
+        loop = asyncio.get_running_loop()
+        loop.add_signal_handler(guest_signals.FREEZE, self._hold, "fault")
+        loop.add_signal_handler(guest_signals.THAW, self._release, "fault")
         async with asyncio.TaskGroup() as tasks:
             host = tasks.create_task(self._serve_host(*await asyncio.open_unix_connection(sock=first)), name="host")
             watch = tasks.create_task(self._watch(), name="host watcher")
@@ -121,11 +129,10 @@ class Worker:
             self._disk, self._host, self._owner = (host, int(port)), int(hello["host"]), writer
             await self._listen(str(hello["name"]))
             self._owned.set()
-            self._signal(signal.SIGCONT)
+            self._release("vm")
             self._report_ready()
-            while (message := await _read_message(reader)).get("do") == "leave":
-                if self._program is not None:
-                    self._program.send_signal(signal.SIGTERM)
+            while (message := await _read_message(reader)).get("do") in ("leave", "pause", "resume"):
+                self._obey(message["do"])
             if message.get("do") != "free":
                 self._end()
             self._owner, self._host = None, 0
@@ -133,6 +140,23 @@ class Worker:
             for connection in tuple(self._connections):
                 connection.close()  # further disk requests go to the next host
             self._free = asyncio.get_running_loop().call_later(ADOPTION_TIMEOUT_S, self._end)
+
+    def _obey(self, order: str) -> None:
+        if order == "pause":
+            self._hold("vm")
+        elif order == "resume":
+            self._release("vm")
+        elif self._program is not None:
+            self._program.send_signal(signal.SIGTERM)
+
+    def _hold(self, reason: _Hold) -> None:
+        self._holds.add(reason)
+        self._signal(signal.SIGSTOP)
+
+    def _release(self, reason: _Hold) -> None:
+        self._holds.discard(reason)
+        if not self._holds:
+            self._signal(signal.SIGCONT)
 
     async def _listen(self, name: str) -> None:
         """Listen for the next host on an abstract socket, which leaves no file behind."""
@@ -153,12 +177,13 @@ class Worker:
 
     async def _watch(self) -> None:
         """Freeze the program while its host is stopped."""
-        frozen = False
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
-            if _is_stopped(self._host) != frozen:
-                frozen = not frozen
-                self._signal(signal.SIGSTOP if frozen else signal.SIGCONT)
+            is_stopped = _is_stopped(self._host)
+            if is_stopped and "host" not in self._holds:
+                self._hold("host")
+            elif not is_stopped and "host" in self._holds:
+                self._release("host")
 
     def _report_ready(self) -> None:
         if self._port is not None:

@@ -18,12 +18,14 @@ from typing import Final
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
+from model.scenario.faults import Fault
 from model.scenario.restorable import require_restorable
 from model.status import redundancy
 from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import images
+from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import compose_project, launcher
@@ -36,7 +38,7 @@ from orchestrator.operate.nested.drivers import LocalNestedDriver, nested_driver
 from orchestrator.operate.vms.guest_power import power_cuts_since
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RunRecorder
-from runs.recording.groups import ClientChoice
+from runs.recording.groups import ClientChoice, guest_node_names
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
 from runs.scenario.lab import RealSteps
@@ -146,7 +148,9 @@ async def run_in_running_lab(
         snapshots = await until_healthy(levels)
         roles = {group.name for group in snapshots[0].definition.groups if group.resources}
         vms = {group.name: bool(group.checkpoints) for group in snapshots[0].groups if group.name not in roles}
-        require_restorable(scenario.name, scenario.steps, vms)
+        require_restorable(
+            scenario.name, scenario.steps, vms, guest_node_names([found.definition for found in snapshots])
+        )
         # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
         for level, snapshot in zip(levels, snapshots, strict=True):
             level.injector.owed.spared = readmissions_in(snapshot.best)
@@ -271,7 +275,9 @@ async def _play(
     problem = await runner.run_steps(switched_on)
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
-    if problem and not own_lab:
+    if problem and scenario.nested is not None and isinstance(hosts.driver, Compose):
+        recorder.note("in containers, a live migration restarts a guest node, which interrupts its roles")
+    if problem and not own_lab and any(isinstance(step.action, Fault) for step in scenario.steps):
         recorder.note(
             "the faults are undone after the verdict, but a VM that has failed too often still needs `hvc online`, "
             "and one with a damaged disk needs a restore; see `hvc status`"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import chain
 from typing import Final
 
 from model.formats.wording import format_seconds, listed
@@ -40,6 +41,8 @@ async def end_steps(
     max_recovery_s = None if criteria is None else criteria.max_recovery_s
     problem = await runner.recover(max_recovery_s or 0.0)
     await watch()
+    for text in chain.from_iterable(runner.not_recovered.values()):
+        recorder.note(f"the lab has not fully recovered: {text}")
     if criteria is not None and not problem:
         await recorder.until_served(MARGIN_S)  # the faults account for each gap until its client's next request
     recorder.history.add(RecoveryEnded(repaired_s, (problem,) if problem else (), at_s=clock.now_s()))

@@ -33,6 +33,7 @@ class ScenarioRunner:
         no_effect: A note for each step whose fault changed nothing.
         late_steps: The numbers of the steps whose expectation was met only in the lab's extra time.
         failed_step: The number of the step that has ended the run, or 0.
+        not_recovered: For each cluster, the problems that `recover` has accepted, and why.
         expected_until_s: Until when the steps have said what the faults must do, on the lab's clock.
     """
 
@@ -40,6 +41,7 @@ class ScenarioRunner:
         self.no_effect: list[str] = []
         self.late_steps: list[int] = []
         self.failed_step = 0
+        self.not_recovered: dict[str, list[str]] = {}
         self.expected_until_s = math.inf if scenario.timed else -math.inf
         self._scenario = scenario
         self._lab = lab
@@ -117,10 +119,17 @@ class ScenarioRunner:
 
     def _repairable_problems(self, state: health.LabState) -> list[str]:
         """Leave out guest nodes whose disks a step has damaged, and a file witness that waits for its next retry."""
-        found = health.problems(state)
-        if state.cluster.definition.file_witness is not None:
-            found = [problem for problem in found if problem != health.NO_WITNESS_VOTE]
-        return [problem.text for problem in found if problem.subject not in self._damaged_nodes]
+        cluster = state.cluster.definition
+        repairable, accepted = [], []
+        for problem in health.problems(state):
+            if problem.subject in self._damaged_nodes:
+                accepted.append(f"{problem.text}, and a guest node's damaged disk cannot be restored")
+            elif problem == health.NO_WITNESS_VOTE and cluster.file_witness is not None:
+                accepted.append(f"{problem.text}, and the cluster retries it only after WitnessRestartInterval")
+            else:
+                repairable.append(problem.text)
+        self.not_recovered[cluster.name] = accepted
+        return repairable
 
     async def _act(self, action: Action, step: ScenarioStep, number: int) -> None:
         injection = await self._lab.inject(action)

@@ -338,7 +338,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
         if stats not in expected and not was_never_read:
             continue
         if not stats.is_served_since(timeline.last_change_s):
-            text = f"{stats.vm}: {stats.error or 'no reply'}"
+            text = f"{stats.vm} is not served at the end: {stats.error or 'no reply'}"
             problems.append(CheckResult(SERVED, FAILED, text, client=stats.vm, period=stats.open_gap))
         elif has_criteria and (cluster := timeline.cluster_of(stats.vm)) is not None and not cluster.quorum:
             text = f"{stats.vm} still replies, but its cluster has no quorum and will stop it"

@@ -70,6 +70,14 @@ def environment_of(pid: int) -> dict[str, str]:
         return {}
 
 
+def parent_of(pid: int) -> int:
+    """Return the pid of a process's parent, or 0 if the process is gone."""
+    try:
+        return psutil.Process(pid).ppid()
+    except _GONE:
+        return 0
+
+
 def with_variable(name: str, value: str) -> list[int]:
     """Return the sorted pids of the other processes that started with this value in their environment."""
     return [pid for pid in psutil.pids() if pid != os.getpid() and environment_of(pid).get(name) == value]

@@ -48,6 +48,7 @@ def test_steps_that_leave_a_way_back_are_allowed(words: str, has_checkpoint: boo
         ("damage", False, 1),
         ("virus", True, 1),
         ("ask damage", False, 2),
+        ("take ask damage", False, 3),
         ("remove damage", True, 2),
         ("damage remove", True, 2),
         ("damage take restore remove", True, 4),
@@ -58,3 +59,9 @@ def test_step_that_leaves_no_way_back_is_refused(words: str, has_checkpoint: boo
     with pytest.raises(Failure, match=f"step {step}:") as raised:
         check(words, has_checkpoint=has_checkpoint)
     assert raised.value.status is Exit.REFUSED
+
+
+def test_checkpoint_of_a_guest_node_is_no_way_back() -> None:
+    scenario = parse("test", f'why = "a test"\nstep = [{STEPS["damage"]}]')
+    with pytest.raises(Failure, match="a guest node cannot be restored"):
+        require_restorable(scenario.name, scenario.steps, {"D1": True}, guest_nodes=["D1"])

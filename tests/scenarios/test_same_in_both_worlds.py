@@ -249,6 +249,33 @@ FILES = {
         lab = { nodes = 3, vms = 1 }
         step = [{ do = "pause_guests", vms = ["D1"] }, { do = "resume_guests", vms = ["D1"] }]
     """,
+    "frozen guest node stays frozen when its VM moves or resumes": """
+        lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"], owners = [1, 1, 2] }
+        step = [
+            { do = "freeze", target = "G2", expect = { within_s = 60, node = "G2", state = "DOWN" } },
+            { do = "move", vm = "G2", to = "HyperV-1", retry = true },
+            { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
+            { do = "pause_guests", vms = ["G2"], wait_s = 3 },
+            { do = "resume_guests", vms = ["G2"] },
+            { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
+            { do = "freeze", target = "HyperV-1", wait_s = 1 },
+            { do = "thaw", target = "HyperV-1" },
+            { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
+            { do = "thaw", target = "G2", expect = { within_s = 90, node = "G2", state = "UP" } },
+        ]
+    """,
+    "paused guest node stays paused after a thaw": """
+        lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"], owners = [1, 1, 2] }
+        step = [
+            { do = "pause_guests", vms = ["G2"], expect = { within_s = 60, node = "G2", state = "DOWN" } },
+            { do = "thaw", target = "G2" },
+            { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
+            { do = "freeze", target = "HyperV-2", wait_s = 1 },
+            { do = "thaw", target = "HyperV-2" },
+            { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
+            { do = "resume_guests", vms = ["G2"], expect = { within_s = 90, node = "G2", state = "UP" } },
+        ]
+    """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
         lab = { nodes = 3, vms = 1, owners = [1], properties = { same_subnet_threshold = 30 }, profile = "ws2012r2" }
@@ -522,6 +549,18 @@ def test_generous_limit_is_not_waited_for_once_the_fault_has_shown() -> None:
     (fault,) = verdict.timeline.faults.values()
     assert not verdict.problems
     assert fault.repaired_s - fault.began.at_s == pytest.approx(120, abs=2)
+
+
+def test_verdict_names_a_guest_node_that_stays_damaged() -> None:
+    verdict = simulated("""
+        lab = { nodes = 2, vms = 1, guests = 2, guest_roles = ["Orders"], owners = [1, 1, 2] }
+        step = [
+            { do = "break_vm", target = "G1", fault = "os-corruption", wait_s = 60 },
+            { expect = { within_s = 60, served = "Orders" } },
+        ]
+    """)
+    assert not verdict.problems
+    assert any("not fully recovered" in note and "G1 has failed" in note for note in verdict.timeline.notes)
 
 
 def test_slow_detection_is_waited_for() -> None:

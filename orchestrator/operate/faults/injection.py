@@ -212,6 +212,8 @@ async def thaw(driver: Driver, name: str) -> OperationResult:
     await driver.thaw(found.name)
     if found.node:
         await link_faults.catch_up(driver)
+    if driver.hosts is not None and (await member(driver, name)).state is ProcessState.FROZEN:
+        return OperationResult(f"{found.name} stays frozen for as long as its VM is paused or its host is frozen")
     return OperationResult(f"{found.name} thawed")
 
 

@@ -43,14 +43,17 @@ from orchestrator.driver.switch_ports import client_addresses
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.requests import send
 from orchestrator.switch import added_ports
+from runtime.process import guest_signals
 from runtime.process.link_store import LinkStore
-from runtime.process.process_table import environment_of, start_time
+from runtime.process.process_table import environment_of, parent_of, start_time
 from runtime.security.credentials import Credentials
 
 SWITCH: Final = "switch"
 HOSTS_SWITCH: Final = "host-switch"
 """The name in a guest cluster of the hosts' switch, through which its nodes call each other."""
 CONNECT_S: Final = 1.0
+WORKER_POLL_S: Final = 0.01
+WORKER_POLLS: Final = 200
 
 
 class NestedDriver:
@@ -198,14 +201,14 @@ class LocalNestedDriver(NestedDriver):
         if host_name := self._host_lab_name(name):
             await self.hosts.freeze(host_name)
         else:
-            self._signal_all(name, signal.SIGSTOP)
+            await self._tell_worker(name, guest_signals.FREEZE, ProcessState.FROZEN)
 
     async def thaw(self, name: str) -> None:
-        """Undo `freeze`."""
+        """Undo `freeze`. A guest node stays frozen while its VM is paused or its host is frozen."""
         if host_name := self._host_lab_name(name):
             await self.hosts.thaw(host_name)
         else:
-            self._signal_all(name, signal.SIGCONT)
+            await self._tell_worker(name, guest_signals.THAW, ProcessState.RUNNING)
 
     async def end(self, name: str, pid: int = 0) -> None:
         """End a process. For a guest node this also stops its VM, which the host cluster then restarts."""
@@ -222,13 +225,16 @@ class LocalNestedDriver(NestedDriver):
             raise Failure(Exit.REFUSED, f"{name} is not running", remedy)
         return record
 
-    def _signal_all(self, name: str, number: signal.Signals) -> None:
-        """Signal a guest node and its children: the resource monitor and the applications of its roles."""
-        mark = environment_of(self._program(name).pid).get("HVC_LIFE")
-        for pid in marked(self.hosts.directory.path):
-            if mark is not None and environment_of(pid).get("HVC_LIFE") == mark:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, number)
+    async def _tell_worker(self, name: str, number: signal.Signals, wanted: ProcessState) -> None:
+        """Signal a guest node's worker, and wait briefly for the effect, which another reason to freeze may prevent."""
+        record = self._program(name)
+        if worker := parent_of(record.pid):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(worker, number)
+        for _ in range(WORKER_POLLS):
+            if process_state(record, self._runtime.boot) in (wanted, ProcessState.DEAD):
+                return
+            await asyncio.sleep(WORKER_POLL_S)
 
     def _programs(self) -> list[ProcessRecord]:
         """Return each node's current process: the one in the VM instance with the highest fencing token."""

@@ -1,0 +1,12 @@
+"""The signals with which a fault freezes and thaws a guest node, through the worker process that is its parent.
+
+SIGCONT would not do. The node must stay frozen when its VM resumes or moves, and a thaw must not resume a paused VM.
+"""
+
+from __future__ import annotations
+
+import signal
+from typing import Final
+
+FREEZE: Final = signal.SIGUSR1
+THAW: Final = signal.SIGUSR2
