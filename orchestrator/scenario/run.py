@@ -44,6 +44,7 @@ from runs.scenario.ending import end_steps
 from runs.scenario.lab import RealSteps
 from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
+from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
 
@@ -222,19 +223,27 @@ async def _run_in(
     ) as judged:
         levels[0].injector.application = judged.application
         lab = RunningScenarioLab(levels, judged)
+        first_leader = _leader_of(recorder.clusters[HOSTS].snapshot)
         runner = ScenarioRunner(scenario, lab)
         try:
             verdict = await _play(scenario, runner, judged, began, own_lab=own_lab)
             for check in verdict.checks:
-                progress(f"{check.outcome.value}: {check.name}: {check.text}")
+                if check.name != EXPECTED:  # the caller may yet correct this one for the lab's timing
+                    progress(f"{check.outcome.value}: {check.name}: {check.text}")
             if verdict.problems:
                 await lab.explain(progress)
             power_cuts = [] if before is None else await power_cuts_since(hosts, before)
         finally:
             await lab.end()
-    steps = RealSteps(lab.time_scale, SLACK_S, tuple(runner.late_steps), runner.failed_step)
+    steps = RealSteps(
+        lab.time_scale, SLACK_S, tuple(runner.late_steps), runner.failed_step, lab.performed, first_leader
+    )
     seconds = loop.time() - began
     return ScenarioResult(scenario.name, verdict, seconds, steps, tuple(runner.no_effect), tuple(power_cuts))
+
+
+def _leader_of(snapshot: Snapshot) -> str:
+    return snapshot.node_name(snapshot.best.leader) if snapshot.best is not None and snapshot.has_leader else ""
 
 
 def _recorder(

@@ -47,6 +47,8 @@ class RunningScenarioLab:
     def __init__(self, clusters: Sequence[ClusterUnderTest], judged: JudgedRun | None = None) -> None:
         self.clock: Clock = RealClock()
         self.time_scale = clusters[0].driver.definition.properties.time_scale
+        self.performed: list[Action] = []
+        """The actions so far, with their nodes' names."""
         self._clusters = clusters
         self._judged = judged
         self._unobserved_reply: PollReply = _no_request
@@ -63,6 +65,8 @@ class RunningScenarioLab:
     async def inject(self, action: Action) -> Injection:
         nested = (cluster for cluster in self._clusters[1:] if targets_nested(action, cluster.driver.definition))
         cluster = next(nested, self._clusters[0])
+        action = await cluster.injector.resolve(action)
+        self.performed.append(action)
         before = self._fault_state()
         await self._inject_and_record(cluster, action)
         changed = before != self._fault_state()

@@ -83,5 +83,5 @@ def stopped_group(group: FollowedGroup, timeline: RunTimeline, *, is_paused: boo
         return VisibleFault(LEFT_OFFLINE, f"{group.client} stays offline", FaultImpact.LASTING, client=group.client)
     name = group.role.name
     step = PauseGuests((name,)) if is_paused else Submit(op.Offline(name, "group"), retry=True)
-    text = f"pause {group.client}" if is_paused else f"take {group.client} offline"
+    text = describe_action(PauseGuests((group.client,))) if is_paused else f"take {group.client} offline"
     return VisibleFault(step.category, text, FaultImpact.LASTING, step, group.client)

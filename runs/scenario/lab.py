@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias
@@ -46,12 +46,16 @@ class RealSteps:
         slack_s: The extra time for each expectation, in real seconds.
         late: The numbers of the steps that were met only in that time.
         failed: The number of the step that has failed, or 0.
+        performed: The steps' actions as far as they were run, with the names of nodes in place of roles.
+        first_leader: The host that led before the first step, or "".
     """
 
     time_scale: float
     slack_s: float
     late: Collection[int] = ()
     failed: int = 0
+    performed: Sequence[Action] = ()
+    first_leader: str = ""
 
 
 class ScenarioLab(Protocol):

@@ -2,17 +2,19 @@
 
 Real processes run with shortened timers, but their extra time per expectation and the limit for a served request are in
 real seconds. Both are therefore far more generous than the scenario says. The simulator plays the steps as they are
-written and as the real lab has played them. With one seed for both, only the timing can make the two differ.
+written and as the real lab has played them. Both times, it starts with the real lab's leader and acts on the same
+nodes, so that only the timing can make the two differ.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
 from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
+from model.scenario.actions import Action
 from model.scenario.faults import DegradeLinks, Fault
 from model.scenario.scenario import Expectation, ScenarioStep
 from model.status.served import CHECK_TIMEOUT_S
@@ -27,6 +29,8 @@ from sim.world.interface import InvariantViolation
 from .lab import SimulatedScenarioLab
 
 _NOT_PLAYED: Final = "the simulator has not reached it"
+_SEEDS_PER_NODE: Final = 8
+_MAX_SEEDS: Final = 32
 
 
 def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
@@ -34,17 +38,18 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
     doubtful = list(_doubtful_steps(scenario, real))
     if not doubtful:
         return None
-    scenario = replace(scenario, steps=tuple(map(_simulated, scenario.steps[: doubtful[-1]])))
-    as_written = _problems(scenario, slack_s=0.0)
+    steps = _as_performed(scenario.steps[: doubtful[-1]], real.performed)
+    scenario = replace(scenario, steps=tuple(map(_simulated, steps)))
+    as_written = _problems(scenario, real.first_leader, slack_s=0.0)
     if not real.failed and not any(as_written[number] for number in doubtful):
         return None
-    as_played = _problems(_at_time_scale(scenario, real.time_scale), real.slack_s)
+    as_played = _problems(_at_time_scale(scenario, real.time_scale), real.first_leader, real.slack_s)
     for number in doubtful:
         if number == real.failed:
             return _stall_too_short(number, real) if as_played[number] and not as_written[number] else None
         if as_written[number] and not as_played[number]:
             text = f"{as_written[number]}; this is the simulator's result, because real timing is too coarse to see it"
-            return CheckResult(EXPECTED, FAILED, text, "see `hvc sim run --facts`")
+            return CheckResult(EXPECTED, FAILED, text, "see `hvc sim run FILE --facts`, with the nodes that `-v` names")
         if as_written[number] and number in real.late:
             text = f"step {number} was met only after its `within_s`, and the simulator cannot tell why"
             return CheckResult(EXPECTED, INCONCLUSIVE, text, "raise `within_s`")
@@ -75,6 +80,13 @@ def _stall_too_short(number: int, real: RealSteps) -> CheckResult:
     return CheckResult(EXPECTED, INCONCLUSIVE, text, "use --time-scale 1")
 
 
+def _as_performed(steps: Sequence[ScenarioStep], performed: Sequence[Action]) -> Iterator[ScenarioStep]:
+    """Yield the steps with the nodes that their roles, such as "leader", meant in the real lab."""
+    actions = iter(performed)
+    for step in steps:
+        yield step if step.action is None else replace(step, action=next(actions, step.action))
+
+
 def _simulated(step: ScenarioStep) -> ScenarioStep:
     """Return a step without a fault that only a running lab has."""
     return replace(step, action=None) if isinstance(step.action, Fault) and step.action.not_simulated else step
@@ -84,13 +96,26 @@ def _at_time_scale(scenario: Scenario, scale: float) -> Scenario:
     return replace(scenario, lab=at_time_scale(scenario.lab, scale), requests_every_s=scenario.requests_every_s * scale)
 
 
-def _problems(scenario: Scenario, slack_s: float) -> dict[int, str]:
+def _problems(scenario: Scenario, leader: str, slack_s: float) -> dict[int, str]:
     """Play all steps, also after one has failed. Return why each has failed or "", by its number."""
     problems = dict.fromkeys(range(1, len(scenario.steps) + 1), _NOT_PLAYED)
-    lab = SimulatedScenarioLab(scenario, 1 if scenario.seed is None else scenario.seed, slack_s)
-    runner = ScenarioRunner(scenario, lab)
     with suppress(InvariantViolation):  # `hvc sim run` reports it
-        if not lab.start():
+        if (lab := _started(scenario, leader, slack_s)) is not None:
+            runner = ScenarioRunner(scenario, lab)
             for number in problems:
                 problems[number] = run_in_virtual_time(runner.run_step(number))
     return problems
+
+
+def _started(scenario: Scenario, leader: str, slack_s: float) -> SimulatedScenarioLab | None:
+    """Return a started lab, with this leader if one of the first seeds elects it, or None if it is not healthy."""
+    seed = 1 if scenario.seed is None else scenario.seed
+    last_seed = seed + min(_MAX_SEEDS, _SEEDS_PER_NODE * len(scenario.lab.nodes))
+    while True:
+        lab = SimulatedScenarioLab(scenario, seed, slack_s)
+        if lab.start():
+            return None
+        elected = lab.world.hosts.injector.leader()
+        if not leader or elected is None or elected.name == leader or seed == last_seed:
+            return lab
+        seed += 1

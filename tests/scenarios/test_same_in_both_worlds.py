@@ -11,6 +11,7 @@ import pytest
 from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
+from model.scenario.faults import FreezeProcess
 from orchestrator.scenario.running_lab import SLACK_S
 from runs.scenario.lab import RealSteps
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
@@ -728,6 +729,21 @@ def test_real_result_is_replaced_only_if_the_timing_has_decided_it(
     steps: str, late: list[int], failed: int, outcome: JunitOutcome | None
 ) -> None:
     corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late, failed))
+    assert (corrected and corrected.outcome) == outcome
+
+
+@pytest.mark.parametrize(("leader", "outcome"), [("HyperV-1", FAILED), ("HyperV-2", None), ("HyperV-3", None)])
+def test_timing_is_checked_on_the_node_that_a_role_has_meant(leader: str, outcome: JunitOutcome | None) -> None:
+    steps = '{ do = "freeze", target = "leader", expect = { within_s = 3, served = "D1" } }'
+    real = RealSteps(0.1, SLACK_S, late=[1], performed=[FreezeProcess(leader)], first_leader=leader)
+    corrected = corrected_result(scenario(steps), real)
+    assert (corrected and corrected.outcome) == outcome
+
+
+@pytest.mark.parametrize(("leader", "outcome"), [("HyperV-2", None), ("HyperV-3", FAILED)])
+def test_timing_is_checked_with_the_leader_of_the_real_lab(leader: str, outcome: JunitOutcome | None) -> None:
+    steps = '{ do = "kill", target = "HyperV-3", expect = { within_s = 3, online = "D1" } }'
+    corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late=[1], first_leader=leader))
     assert (corrected and corrected.outcome) == outcome
 
 
