@@ -23,6 +23,8 @@ class _Vm:
     has_checkpoint: bool
     is_damaged: bool = False
     has_damaged_checkpoint: bool = False
+    is_near_virus: bool = False
+    """Another VM may infect it again after a restore."""
 
     @property
     def is_lost(self) -> bool:
@@ -51,7 +53,8 @@ def require_restorable(
             text = f"{cause} {listed(lost)} damaged, with no checkpoint to restore; nothing was started"
             remedy = (
                 f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, or omit --running. Once the VM is damaged, "
-                "take and remove no checkpoint until a `restore_checkpoint` with `retry = true`"
+                "take and remove no checkpoint until a `restore_checkpoint` with `retry = true`, and after a virus not "
+                "at all"
             )
             raise Failure(Exit.REFUSED, text, remedy)
 
@@ -65,6 +68,7 @@ def _follow(step: ScenarioStep, vms: Sequence[_Vm], names: dict[str, list[_Vm]])
         case BreakVm(target, fault) if action.damages_disk:
             for vm in vms if fault == "virus" else names.get(target.lower(), ()):
                 vm.is_damaged = True
+                vm.is_near_virus |= fault == "virus"
         case Submit(op.RenameVm(old, new)):
             renamed = names.pop(old.lower(), []) if is_certain else names.get(old.lower(), [])
             names[new.lower()] = [*names.get(new.lower(), ()), *renamed]
@@ -81,4 +85,4 @@ def _follow(step: ScenarioStep, vms: Sequence[_Vm], names: dict[str, list[_Vm]])
                 vm.has_checkpoint &= is_certain  # one that is still being taken blocks a restore
         case Submit(op.RestoreCheckpoint(target)) if is_certain and len(names.get(target.lower(), ())) == 1:
             (vm,) = names[target.lower()]
-            vm.is_damaged = vm.has_damaged_checkpoint
+            vm.is_damaged = vm.has_damaged_checkpoint or vm.is_near_virus

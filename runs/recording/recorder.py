@@ -375,7 +375,7 @@ class Recorder(ABC):
             for group in cluster.clients.groups.values():
                 if group.client not in expected and not self.timeline.is_left_offline(group.client):
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
-                    self.note(f"{group.client} is to stay offline or paused, so it need not serve at the end{broken}")
+                    self.note(f"{group.client} was left offline or paused, so it need not serve at the end{broken}")
                 if group.role.name != group.first_name:
                     self.note(f"{group.client} was renamed to {group.role.name}, and appears here by its earlier name")
 

@@ -61,8 +61,8 @@ async def _until_failed_over(recorder: Recorder) -> None:
     if in_force and waited_s > 2 * POLL_S:
         names = listed([fault.text for fault in in_force])
         recorder.note(
-            f"no step has repaired {names}, so the repair waited {format_seconds(round(waited_s, 1))} for its effects "
-            "and any failover; to repair it sooner, add a `repair` step"
+            f"no step has repaired these faults: {names}. The repair waited {format_seconds(round(waited_s, 1))} for "
+            "their effects and any failover; to repair them sooner, add a `repair` step"
         )
 
 

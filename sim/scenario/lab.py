@@ -28,6 +28,8 @@ from .cluster import SimulatedCluster, simulated_lab, start_delay_s
 POLL_US: Final = US_PER_S // 4
 OPERATION_TIMEOUT_S: Final = 600
 """How long a step waits for a stop or a step with `retry` to finish."""
+MAX_INTERVAL_S: Final = 3600
+"""A disk that fills with writes this rare is simply too small."""
 
 
 class SimulatedScenarioLab:
@@ -56,6 +58,14 @@ class SimulatedScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self.world.clusters))
+
+    def with_room(self) -> Scenario | None:
+        """Return the scenario with rarer writes if a client has filled its VM's disk, an outage that no step means."""
+        scenario = self._scenario
+        has_filled_disk = any(cluster.world.clients.has_filled_disk for cluster in self.world.clusters)
+        if scenario.timed or not has_filled_disk or scenario.requests_every_s > MAX_INTERVAL_S * self.time_scale:
+            return None
+        return replace(scenario, requests_every_s=4 * scenario.requests_every_s)
 
     def now_s(self) -> float:
         return self.world.now / US_PER_S

@@ -6,6 +6,7 @@ multiplied by the lab's time scale.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from model.errors import Exit, Failure
@@ -62,8 +63,23 @@ def require_simulated(*scenarios: Scenario) -> None:
 
 
 def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> SimulationResult:
-    """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`."""
-    lab = SimulatedScenarioLab(scenario, seed if scenario.seed is None else scenario.seed)
+    """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`.
+
+    If the clients fill a disk, the scenario is run again with rarer writes.
+    """
+    played = scenario
+    while True:
+        lab = SimulatedScenarioLab(played, seed if scenario.seed is None else scenario.seed)
+        notes = []
+        if played is not scenario:
+            notes.append(f"each client wrote only every {played.requests_every_s:g} s, so that its VM's disk had room")
+        result = _play(played, lab, notes, judged=judged)
+        if (slower := lab.with_room()) is None:
+            return result
+        played = slower
+
+
+def _play(scenario: Scenario, lab: SimulatedScenarioLab, notes: Sequence[str], *, judged: bool) -> SimulationResult:
     if judged:
         criteria = _criteria(scenario)
         clients = ClientChoice(guest_nodes=criteria is not None)
@@ -87,6 +103,9 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
     )
     if lab.recorder is None:
         return result
+    lab.recorder.begin()  # the lab may never have become healthy
+    for note in notes:
+        lab.recorder.note(note)
     return replace(
         result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
     )
@@ -113,7 +132,6 @@ async def _conclude(
 ) -> RunVerdict:
     """Return the verdict. A world that has violated an invariant is not `is_intact`, and runs no further."""
     steps = len(scenario.steps)
-    recorder.begin()  # the lab may never have become healthy
     if (stated := scenario.criteria) is not None and (stated.max_downtime_s or stated.max_recovery_s):
         time_scale = stated.time_scale or LAB_TIME_SCALE
         if time_scale != scenario.lab.properties.time_scale:

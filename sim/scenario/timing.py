@@ -48,7 +48,7 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
         if number == real.failed:
             return _stall_too_short(number, real) if as_played[number] and not as_written[number] else None
         if as_written[number] and not as_played[number]:
-            text = f"{as_written[number]}; this is the simulator's result, because real timing is too coarse to see it"
+            text = f"{as_written[number]}; this is the simulator's result, because real timing is too coarse to decide"
             return CheckResult(EXPECTED, FAILED, text, "see `hvc sim run FILE --facts`, with the nodes that `-v` names")
         if as_written[number] and number in real.late:
             text = f"step {number} was met only after its `within_s`, and the simulator cannot tell why"
@@ -104,6 +104,8 @@ def _problems(scenario: Scenario, leader: str, slack_s: float) -> dict[int, str]
             runner = ScenarioRunner(scenario, lab)
             for number in problems:
                 problems[number] = run_in_virtual_time(runner.run_step(number))
+            if (slower := lab.with_room()) is not None:
+                return _problems(slower, leader, slack_s)
     return problems
 
 

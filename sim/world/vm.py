@@ -390,6 +390,7 @@ class Clients:
         self._tickets = 0
         self.request_count = 0
         self.acknowledged_count = 0
+        self.has_filled_disk = False
         self._names = {group.name for group in world.initial.groups if not group.resources}
 
     def start(self) -> None:
@@ -482,6 +483,7 @@ class Clients:
             self.listener.failed(ticket, f"the connection to {host.name} failed")
 
     def acknowledged(self, sim: VmInstance, ticket: int, sequence: int) -> None:
+        self.has_filled_disk |= sequence >= sim.core.max_sequence
         self.listener.succeeded(ticket, sequence)
         request = self._close(ticket, acknowledged=True)
         if request is not None:

@@ -61,6 +61,13 @@ def test_step_that_leaves_no_way_back_is_refused(words: str, has_checkpoint: boo
     assert raised.value.status is Exit.REFUSED
 
 
+def test_restored_vm_may_be_infected_again() -> None:
+    steps = ", ".join(STEPS[word] for word in ("virus", "restore", "remove"))
+    scenario = parse("test", f'why = "a test"\nstep = [{steps}]')
+    with pytest.raises(Failure, match="step 3:"):
+        require_restorable(scenario.name, scenario.steps, {"D1": True, "D2": True})
+
+
 def test_checkpoint_of_a_guest_node_is_no_way_back() -> None:
     scenario = parse("test", f'why = "a test"\nstep = [{STEPS["damage"]}]')
     with pytest.raises(Failure, match="a guest node cannot be restored"):

@@ -388,7 +388,7 @@ def test_verdict_names_a_stopped_vm_that_is_broken_and_a_renamed_vm() -> None:
         ]
     """)
     broken, renamed = verdict.timeline.notes
-    assert broken.startswith("D1 is to stay offline")
+    assert broken.startswith("D1 was left offline")
     assert "broken" in broken
     assert renamed.startswith("D2 was renamed to Web")
     assert [fault.began.kind for fault in verdict.timeline.root_faults()].count("offline") == 2
@@ -562,6 +562,16 @@ def test_verdict_names_a_guest_node_that_stays_damaged() -> None:
     """)
     assert not verdict.problems
     assert any("not fully recovered" in note and "G1 has failed" in note for note in verdict.timeline.notes)
+
+
+def test_clients_do_not_fill_their_disks_in_a_long_scenario() -> None:
+    verdict = simulated("""
+        requests_every_s = 0.02
+        lab = { nodes = 2, vms = 1 }
+        step = [{ wait_s = 60, expect = { within_s = 10, served = "D1" } }]
+    """)
+    assert not verdict.problems
+    assert any("only every 0.08 s" in note for note in verdict.timeline.notes)
 
 
 def test_slow_detection_is_waited_for() -> None:
