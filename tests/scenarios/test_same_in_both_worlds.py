@@ -413,7 +413,7 @@ def test_verdict_says_that_the_last_repair_has_waited_for_a_failover(last_step: 
         lab = {{ nodes = 3, vms = 1, owners = [1] }}
         step = [{{ do = "freeze", target = "HyperV-1", wait_s = 1 }}, {last_step}]
     """)
-    assert sum("the repair waited" in note for note in verdict.timeline.notes) == notes
+    assert sum("The repair waited" in note for note in verdict.timeline.notes) == notes
 
 
 @pytest.mark.parametrize("later", ['{ do = "kill", target = "san" }', '{ do = "offline", name = "D1", retry = true }'])
