@@ -52,7 +52,8 @@ def require_restorable(
         if lost := [vm.name for vm in vms if vm.is_lost]:
             text = f"{cause} {listed(lost)} damaged, with no checkpoint to restore; nothing was started"
             remedy = (
-                f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, or omit --running. Once the VM is damaged, "
+                f"run `hvc add checkpoint {shlex.quote(lost[0])}` first, or omit --running. A checkpoint step counts "
+                "only with `retry = true`. Once the VM is damaged, "
                 "take and remove no checkpoint until a `restore_checkpoint` with `retry = true`, and after a virus not "
                 "at all"
             )

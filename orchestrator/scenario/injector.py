@@ -19,6 +19,7 @@ from model import operations as op
 from model.cluster.vocabulary import DrainStatus, NodeId, NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE
+from model.links.table import LinkRule, unexpired
 from model.scenario import guest_aims, targets
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import (
@@ -45,6 +46,7 @@ from model.scenario.targets import LEADER, OWNER_OF, is_role
 from model.status.view import View
 from model.values import replace
 from orchestrator.clients.stale_clients import StaleClients
+from orchestrator.driver import link_sync
 from orchestrator.driver.chaos import FaultsDisabled
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -92,6 +94,8 @@ class LabFaultInjector:
         self.application: ApplicationUnderTest | None = None
         """It is set while a user's client knows the guests' members and leader."""
         self.owed = OwedRepairs()
+        self.spared_links: tuple[LinkRule, ...] = ()
+        """The link faults from before the run, which a repair leaves or puts back."""
         self._has_paused_node = False
         self._owns_links = False
         """Whether a step has acted on links. If none has, the faults that the lab already had are kept."""
@@ -308,17 +312,25 @@ class LabFaultInjector:
         """Repair all links and thaw every process. If `start` is set, start the dead processes, and return them."""
         can_heal = await self._in_state(ProcessState.RUNNING, role=ProcessRole.NODE)  # containers store the faults
         if self._owns_links and can_heal:
-            await self._apply(HealLinks())
+            await self._heal_links()
         for name in await self._in_state(ProcessState.FROZEN):
             await self._change_process(ThawProcess(name))
         starting = {*await self._in_state(ProcessState.DEAD), *self._leaving} if start else ()
         await asyncio.gather(*(self._change_process(StartProcess(name)) for name in sorted(starting)))
         if self._owns_links and not can_heal:
-            await self._apply(HealLinks())
+            await self._heal_links()
         for repair in self.owed:
             with suppress(Failure):  # it stays owed, which fails the recovery, and the run's claim keeps it
                 await self._apply(repair)
         return set(starting)
+
+    async def _heal_links(self) -> None:
+        if not self.spared_links:
+            await self._apply(HealLinks())
+            return
+        await link_sync.change(self._driver, lambda _rules, now: unexpired(self.spared_links, now))
+        if self.undo_log is not None:
+            await self.undo_log.forget_links()
 
     async def _readmit_all(self, joining: set[str]) -> None:
         """Resume paused nodes, re-add evicted nodes and clear all quarantines, retrying until nothing is left to do.

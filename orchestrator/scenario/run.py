@@ -117,6 +117,9 @@ async def run(
     if time_scale is None and scenario.criteria is not None:
         time_scale = scenario.criteria.time_scale
     config = lab_for(scenario, transports, time_scale or (LAB_TIME_SCALE if image is None else CONTAINER_TIME_SCALE))
+    if time_scale is None and image is not None and scenario.criteria is not None:
+        # The limits are meant for the usual timing, not for the slower one of containers.
+        scenario = replace(scenario, criteria=replace(scenario.criteria, time_scale=LAB_TIME_SCALE))
     loop = asyncio.get_running_loop()
     began = loop.time()
     async with contextlib.AsyncExitStack() as stack:
@@ -155,6 +158,7 @@ async def run_in_running_lab(
         # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
         for level, snapshot in zip(levels, snapshots, strict=True):
             level.injector.owed.spared = readmissions_in(snapshot.best)
+            level.injector.spared_links = level.driver.link_store.read().rules
         try:
             return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
         finally:
@@ -275,7 +279,7 @@ async def _play(
     recorder = judged.recorder
     recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
     if recorded_scale not in (None, judged.criteria.time_scale):
-        recorder.note(f"the limits were recorded at a time scale of {recorded_scale:g}, and converted in proportion")
+        recorder.note(f"the limits apply at a time scale of {recorded_scale:g}, and were converted in proportion")
     if judged.criteria.watch and judged.workload is not None:
         recorder.note("the workload causes the faults, so the steps were not run; remove `workload` to run those")
         await judged.workload.until_exit(MAX_WORKLOAD_S)

@@ -51,6 +51,10 @@ class UndoLog:
         action = self._with_lab_spelling(action)
         await self._claim.forget(lambda change: change.nested == self._nested and self._undoes(action, change))
 
+    async def forget_links(self) -> None:
+        """Forget the run's link faults, after the links were put back as they were before it."""
+        await self._claim.forget(lambda change: change.nested == self._nested and change.kind is AttackChangeKind.LINKS)
+
     async def _record_repair(self, action: Action) -> None:
         text = f"{action.category} {action.names(op.Ref.NODE)[0]}" if isinstance(action, Submit) else ""
         for repair in self._parts(action.repair()):

@@ -14,7 +14,7 @@ from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.operations import FillVolume, OfflineVolume
 from model.scenario.criteria import Criteria
-from model.scenario.faults import FaultImpact
+from model.scenario.faults import DegradeLinks, FaultImpact
 from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
 from model.values import replace
@@ -280,6 +280,10 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s
         if began.impact is FaultImpact.LASTING:
             periods.append(reach)
+            if began.kind.startswith(DegradeLinks.NAME) and gap.begin_s < fault.repaired_s < math.inf:
+                # The wait before a lost message is resent doubles, so it can be as long as the loss was.
+                lost_s = fault.repaired_s - max(gap.begin_s, began.at_s)
+                periods.append(Gap(fault.repaired_s, fault.repaired_s + lost_s))
         elif began.impact is FaultImpact.FAILOVER:
             periods.append(Gap(fault.repaired_s, reach.end_s))
             if is_prompt:

@@ -88,6 +88,8 @@ class ClientStats:
                 self._request(record)
 
     def _request(self, request: RequestEnded) -> None:
+        if request.outcome is RequestOutcome.ACKNOWLEDGED and request.sent_s < self._served_s:
+            self._extend_gap(request)
         has_failed = request.outcome in (RequestOutcome.FAILED, RequestOutcome.UNKNOWN)
         has_stalled = request.at_s - request.sent_s >= self.stall_s
         if has_failed or has_stalled or self.open_gap is not None:
@@ -97,6 +99,22 @@ class ClientStats:
             self.error = request.error
         elif request.outcome is RequestOutcome.ACKNOWLEDGED:
             self._success(request)
+
+    def _extend_gap(self, overtaken: RequestEnded) -> None:
+        """Let a gap last until its first request has its reply, as it does for a client that waits for each.
+
+        Only a simulated client sends further requests meanwhile. They can overtake one that waits to be resent.
+        """
+        for index in reversed(range(len(self.gaps))):
+            gap = self.gaps[index]
+            if gap.end_s < overtaken.sent_s:
+                return
+            if gap.begin_s <= overtaken.sent_s <= gap.begin_s + self.interval_s:
+                longer = Gap(gap.begin_s, overtaken.at_s)
+                self.gaps[index:] = [longer]
+                if gap in self.slow_replies:
+                    self.slow_replies.add(longer)
+                return
 
     def _success(self, request: RequestEnded) -> None:
         if self.open_gap is not None:

@@ -49,7 +49,7 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
             return _stall_too_short(number, real) if as_played[number] and not as_written[number] else None
         if as_written[number] and not as_played[number]:
             text = f"{as_written[number]}; this is the simulator's result, because real timing is too coarse to decide"
-            return CheckResult(EXPECTED, FAILED, text, "see `hvc sim run FILE --facts`, with the nodes that `-v` names")
+            return CheckResult(EXPECTED, FAILED, text, "change the expectation, or the lab's timers")
         if as_written[number] and number in real.late:
             text = f"step {number} was met only after its `within_s`, and the simulator cannot tell why"
             return CheckResult(EXPECTED, INCONCLUSIVE, text, "raise `within_s`")

@@ -574,6 +574,21 @@ def test_clients_do_not_fill_their_disks_in_a_long_scenario() -> None:
     assert any("only every 0.08 s" in note for note in verdict.timeline.notes)
 
 
+def test_gap_lasts_until_the_request_that_was_lost_is_resent() -> None:
+    verdict = simulated("""
+        verdict = { max_downtime_s = 2 }
+        lab = { nodes = 3, vms = 2 }
+        [[step]]
+        do = "degrade"
+        target = "owner of D1"
+        links = "network"
+        loss = "100%"
+        duration = "15s"
+        wait_s = 30
+    """)
+    assert [(check.name, check.outcome) for check in verdict.problems] == [(DOWNTIME, FAILED)]
+
+
 def test_slow_detection_is_waited_for() -> None:
     verdict = simulated("""
         lab = { nodes = 3, vms = 1, properties = { same_subnet_delay_ms = 2000, same_subnet_threshold = 120 } }

@@ -294,8 +294,8 @@ def power_cut(vms: Sequence[str], configuration: Configuration = None) -> dict[s
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running. `minority`
-            includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
         The fields of `ActionResult`.
@@ -316,8 +316,8 @@ def split_guests(vms: Sequence[str], configuration: Configuration = None) -> dic
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running. `minority`
-            includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
         The fields of `ActionResult`.
@@ -338,8 +338,8 @@ def pause_guests(vms: Sequence[str], configuration: Configuration = None) -> dic
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running. `minority`
-            includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
         The fields of `ActionResult`.
@@ -360,8 +360,8 @@ def resume_guests(vms: Sequence[str], configuration: Configuration = None) -> di
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running. `minority`
-            includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
         The fields of `ActionResult`.
@@ -382,8 +382,8 @@ def kill_app(vms: Sequence[str], configuration: Configuration = None) -> dict[st
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running. `minority`
-            includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
         The fields of `ActionResult`.

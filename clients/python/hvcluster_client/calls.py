@@ -822,9 +822,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
-                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
+                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                floating address.
 
         Returns:
             What happened, and a suggested next step.
@@ -848,9 +848,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
-                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
+                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                floating address.
 
         Returns:
             What happened, and a suggested next step.
@@ -873,9 +873,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
-                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
+                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                floating address.
 
         Returns:
             What happened, and a suggested next step.
@@ -896,9 +896,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
-                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
+                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                floating address.
 
         Returns:
             What happened, and a suggested next step.
@@ -921,9 +921,9 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are not running.
-                `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
-                address.
+                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
+                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                floating address.
 
         Returns:
             What happened, and a suggested next step.

@@ -250,6 +250,22 @@ def test_failed_scenario_leaves_the_running_lab_repaired(lab: Lab) -> None:
     lab.healthy()
 
 
+@pytest.mark.parametrize(
+    "step", ['do = "kill", target = "HyperV-3"', 'do = "degrade", target = "HyperV-2", links = "bus", delay = "9ms"']
+)
+def test_scenario_leaves_the_link_faults_from_before_it(lab: Lab, step: str) -> None:
+    expect = 'expect = { within_s = 60, served = "all" }'
+    (lab.hvc.folder / "other.toml").write_text(f'why = "x"\nstep = [{{ {step}, {expect} }}]\n')
+    lab.ok("degrade", "HyperV-2", "bus:A", "--delay=5ms")
+    try:
+        lab.ok("run", "--running", "other.toml")
+        status = lab.ok("status")
+    finally:
+        lab.ok("heal", "--all")
+    assert "5 ms" in status
+    assert "9 ms" not in status
+
+
 @pytest.mark.needs("qemu-system-x86_64")
 def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(tmp_path: Path) -> None:
     lab = Lab(Hvc(tmp_path), "MIXED")
