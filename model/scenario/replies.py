@@ -37,7 +37,8 @@ class RequestReply:
         return expected == self.code or (self.code != OK and " " in expected and expected in self.text)
 
     def __str__(self) -> str:
-        outcome = {OK: "succeeded", NO_REPLY: "got no reply"}.get(self.code, f"was refused with the code {self.code!r}")
+        verb = "ended" if self.code in UNKNOWN_OUTCOME else "was refused"
+        outcome = {OK: "succeeded", NO_REPLY: "got no reply"}.get(self.code, f"{verb} with the code {self.code!r}")
         return f"{outcome} ({self.text})" if self.text else outcome
 
 

@@ -73,10 +73,13 @@ def _follow(step: ScenarioStep, vms: Sequence[_Vm], names: dict[str, list[_Vm]])
         case Submit(op.RenameVm(old, new)):
             renamed = names.pop(old.lower(), []) if is_certain else names.get(old.lower(), [])
             names[new.lower()] = [*names.get(new.lower(), ()), *renamed]
-        case Submit(op.RemoveVm(target)) if is_certain:
+        case Submit(op.RemoveVm(target, keep_disks=False)) if is_certain:
             names.pop(target.lower(), None)
-        case Submit(op.RemoveCheckpoint(target)):
+        case Submit(op.RemoveCheckpoint(target) | op.RemoveVm(target)):
             for vm in names.get(target.lower(), ()):
+                vm.has_checkpoint = False
+        case Submit(op.RemoveCluster()):
+            for vm in vms:
                 vm.has_checkpoint = False
         case Submit(op.TakeCheckpoint(target)):
             meant = names.get(target.lower(), [])

@@ -146,6 +146,8 @@ class GroupObservation:
     storage_migration: str = field(default="", compare=False)
     key: str = field(default="", compare=False)
     """Tells a group from an earlier one of the same name; see `Role.key`."""
+    storage_token: int = field(default=0, compare=False)
+    """Tells a storage migration from an earlier one."""
 
     def __str__(self) -> str:
         return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
@@ -196,8 +198,10 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
         # The owner may still report the previous storage migration.
         storage = "" if group.storage_move is None else group.storage_move.state.value
         owner = cluster.node_name(group.owner)
+        storage_token = 0 if group.storage_move is None else group.storage_move.token
+        key = keys.get(group.name, "")
         groups[group.name] = GroupObservation(
-            group.state.name, owner, group.fencing_token, group.lun, migration, storage, keys.get(group.name, "")
+            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token
         )
     for node, view in sorted(cluster.replies.items()):
         for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:

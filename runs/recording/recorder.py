@@ -16,9 +16,9 @@ from typing import Final, Protocol
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
-from model.scenario.actions import Action, Submit, describe_action
+from model.scenario.actions import Action, Submit, describe_action, name_of
 from model.scenario.criteria import Criteria
-from model.scenario.faults import BreakVm, Fault, FaultImpact, FaultLoss, RepairAll
+from model.scenario.faults import BreakVm, Fault, FaultImpact, FaultLoss, KillProcess, RepairAll
 from model.scenario.injection import GroupStop, owed_repairs, stop_in
 from model.scenario.replies import PollReply
 from model.status.cluster_view import ClusterView
@@ -87,6 +87,7 @@ class Recorder(ABC):
         self.timeline = RunTimeline()
         self._options = options
         self._progress = progress
+        self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
         self._replies: dict[int, PollReply] = {}  # by the number of the operation's fault
@@ -182,6 +183,7 @@ class Recorder(ABC):
         """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
         at_s = self.clock.now_s() - age_s
         number = next(self._fault_numbers)
+        text = self._graceful_ends.pop(text, text)
         began = rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, lun, at_s=at_s)
         self.history.add(began)
         return number
@@ -200,6 +202,13 @@ class Recorder(ABC):
         """
         if isinstance(action, Fault):
             self._end_repaired_steps(action, cluster)
+        match action:  # the state of the lab shows only that the node is dead
+            case Submit(op.Stop(name) | op.Shutdown(name)):
+                self._graceful_ends[describe_action(KillProcess(name))] = f"{name_of(action.kind)} {name}"
+            case KillProcess():
+                self._graceful_ends.pop(describe_action(action), None)
+            case _:
+                pass
         if is_watched(action):
             return
         if isinstance(action, BreakVm) and action.damages_disk and (group := self.group(action.target)) is not None:

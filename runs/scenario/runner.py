@@ -21,6 +21,7 @@ from model.storage.location import OrderState
 from model.values import replace
 
 from .lab import ScenarioLab
+from .moves import RequestedMoves, may_move
 
 LAST_REPLIES_S: Final = 600
 """How long a scenario waits for the replies that are missing after its last step, on the lab's clock."""
@@ -47,6 +48,9 @@ class ScenarioRunner:
         self._lab = lab
         self._remembered = Observation()
         self._replies = ExpectedReplies()
+        self._moves = RequestedMoves()
+        expectations = [step.expect for step in scenario.steps if step.expect is not None]
+        self._expects_moves = any(expect.migration or expect.storage_migration for expect in expectations)
         self._other_side: tuple[str, ...] = ()
         self._last_fault_us = -math.inf
         self._last_repair_us = -math.inf
@@ -132,6 +136,8 @@ class ScenarioRunner:
         return repairable
 
     async def _act(self, action: Action, step: ScenarioStep, number: int) -> None:
+        if self._expects_moves and may_move(action):
+            self._moves.add(number, action, await self._lab.observe(Expectation(0.0, migration="live")))
         injection = await self._lab.inject(action)
         reply = injection.reply
         match action:
@@ -215,7 +221,8 @@ class ScenarioRunner:
 
     async def _observe(self, expect: Expectation) -> Observation:
         unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
-        return replace(await self._lab.observe(expect), unanswered=unanswered)
+        seen = replace(await self._lab.observe(expect), unanswered=unanswered)
+        return self._moves.without_earlier_outcomes(seen) if self._expects_moves else seen
 
     async def _next_poll(self, end_us: int) -> bool:
         """Wait until the next observation is due. Return False if the time is up, or a reply has failed the run."""

@@ -71,6 +71,7 @@ class ClientStats:
     sequence: int = 0
     stall_s: float = math.inf
     _served_s: float = 0.0  # the time of the last success, or of the start
+    _served_sent_s: float = -math.inf  # the latest time at which a request was sent that has succeeded
 
     def feed(self, record: ClientStarted | ClientStopped | RequestEnded) -> None:
         """Process the client's next record. A pause in the client neither starts nor ends a gap."""
@@ -88,7 +89,7 @@ class ClientStats:
                 self._request(record)
 
     def _request(self, request: RequestEnded) -> None:
-        if request.outcome is RequestOutcome.ACKNOWLEDGED and request.sent_s < self._served_s:
+        if request.outcome is RequestOutcome.ACKNOWLEDGED and request.sent_s < self._served_sent_s:
             self._extend_gap(request)
         has_failed = request.outcome in (RequestOutcome.FAILED, RequestOutcome.UNKNOWN)
         has_stalled = request.at_s - request.sent_s >= self.stall_s
@@ -125,6 +126,7 @@ class ClientStats:
         self.error = ""
         self.successes += 1
         self.last_s = self._served_s = request.at_s
+        self._served_sent_s = max(self._served_sent_s, request.sent_s)
         self.sequence = request.sequence or self.sequence
         if request.value:
             self.acknowledged += 1

@@ -14,9 +14,10 @@ from typing import Final
 
 from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
-from model.scenario.actions import Action
+from model.scenario.actions import Action, describe_action
 from model.scenario.faults import DegradeLinks, Fault
 from model.scenario.scenario import Expectation, ScenarioStep
+from model.scenario.targets import ARRAY, SWITCH
 from model.status.served import CHECK_TIMEOUT_S
 from model.values import replace
 from runs.clock import run_in_virtual_time
@@ -38,6 +39,8 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
     doubtful = list(_doubtful_steps(scenario, real))
     if not doubtful:
         return None
+    if (unverified := _after_unsimulated_fault(scenario, doubtful, real)) is not None:
+        return unverified
     steps = _as_performed(scenario.steps[: doubtful[-1]], real.performed)
     scenario = replace(scenario, steps=tuple(map(_simulated, steps)))
     as_written = _problems(scenario, real.first_leader, slack_s=0.0)
@@ -70,6 +73,26 @@ def _doubtful_steps(scenario: Scenario, real: RealSteps) -> Iterator[int]:
             is_doubtful = number in real.late or may_miss_stall
         if is_doubtful:
             yield number
+
+
+def _after_unsimulated_fault(scenario: Scenario, doubtful: Sequence[int], real: RealSteps) -> CheckResult | None:
+    """Return an inconclusive result if a doubtful step has passed, and is about a fault that the simulator lacks."""
+    lacking: list[Fault] = []  # since the last expectation
+    for number, step in enumerate(scenario.steps, 1):
+        if isinstance(step.action, Fault) and step.action.not_simulated:
+            lacking.append(step.action)
+        stalling = [fault for fault in lacking if fault.values().get("target") in (ARRAY, SWITCH)]
+        if stalling and number in doubtful and not real.failed:
+            why = f"the simulator cannot play `{describe_action(stalling[0])}`"
+            if number in real.late:
+                text = f"step {number} was met only after its `within_s`, and {why}"
+                return CheckResult(EXPECTED, INCONCLUSIVE, text, "raise `within_s`")
+            if real.time_scale < 1:
+                text = f"step {number} could miss a short stall at a time scale of {real.time_scale:g}, and {why}"
+                return CheckResult(EXPECTED, INCONCLUSIVE, text, "use --time-scale 1")
+        if step.expect is not None:
+            lacking = []
+    return None
 
 
 def _stall_too_short(number: int, real: RealSteps) -> CheckResult:

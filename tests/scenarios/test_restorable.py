@@ -18,6 +18,7 @@ STEPS = {
     "remove": '{ do = "remove_checkpoint", vm = "D1", every = true, retry = true }',
     "rename": '{ do = "rename_vm", vm = "D1", new_name = "New", retry = true }',
     "damage-new": '{ do = "break_vm", target = "New", fault = "disk-full" }',
+    "unregister": '{ do = "remove_vm", name = "D1", keep_disks = true, force = true, retry = true }',
     "add": '{ do = "add_vm", name = "New", retry = true }',
 }
 
@@ -51,6 +52,7 @@ def test_steps_that_leave_a_way_back_are_allowed(words: str, has_checkpoint: boo
         ("take ask damage", False, 3),
         ("remove damage", True, 2),
         ("damage remove", True, 2),
+        ("damage unregister", True, 2),
         ("damage take restore remove", True, 4),
         ("rename damage-new", False, 2),
     ],

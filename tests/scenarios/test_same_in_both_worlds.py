@@ -589,6 +589,33 @@ def test_gap_lasts_until_the_request_that_was_lost_is_resent() -> None:
     assert [(check.name, check.outcome) for check in verdict.problems] == [(DOWNTIME, FAILED)]
 
 
+LIVE = 'expect = { within_s = 60, online = "D1", migration = "live" }'
+TO_VOLUME = 'do = "move_storage", vm = "D1", to = "Volume'
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        f'{{ do = "move", vm = "D1", to = "HyperV-3", {LIVE} }}, {{ do = "move", vm = "D1", type = "quick", {LIVE} }}',
+        f'{{ do = "move", vm = "D1", to = "HyperV-3", {LIVE} }}, '
+        '{ do = "cut", target = "HyperV-3", links = "peers" }, '
+        f'{{ do = "move", vm = "D1", reply = "any", {LIVE} }}',
+        f'{{ {TO_VOLUME}2", retry = true }}, '
+        f'{{ {TO_VOLUME}1", expect = {{ within_s = 0.01, online = "D1", storage_migration = "completed" }} }}',
+    ],
+)
+def test_earlier_move_does_not_meet_an_expectation_about_the_next(steps: str) -> None:
+    verdict = simulated(f"lab = {{ nodes = 3, vms = 1, volumes = 2 }}\nstep = [{steps}]")
+    (problem,) = (check for check in verdict.problems if check.outcome is FAILED)
+    assert problem.name == EXPECTED
+    assert not problem.text.startswith("step 1")
+
+
+def test_graceful_stop_is_not_called_a_kill() -> None:
+    verdict = simulated('step = [{ do = "stop", name = "HyperV-3", wait_s = 30 }]')
+    assert not any("kill" in fault.began.text for fault in verdict.timeline.faults.values())
+
+
 def test_slow_detection_is_waited_for() -> None:
     verdict = simulated("""
         lab = { nodes = 3, vms = 1, properties = { same_subnet_delay_ms = 2000, same_subnet_threshold = 120 } }
@@ -733,6 +760,7 @@ def failover_within(seconds: int) -> str:
 
 STALL = 'do = "degrade", target = "HyperV-1", links = "array", loss = "100%", duration = "8s"'
 DELAY = 'do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 10'
+FROZEN_ARRAY = '{ do = "freeze", target = "san", wait_s = 10 }, { do = "thaw", target = "san" }'
 FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "bus-A" },'
 
 
@@ -748,6 +776,8 @@ FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "b
         (f'{{ {STALL}, expect = {{ within_s = 30, unserved = "D1" }} }}', [], 1, INCONCLUSIVE),
         (f'{{ {DELAY}, expect = {{ within_s = 10, served = "D1" }} }}', [], 0, FAILED),
         ('{ expect = { within_s = 30, unserved = "D1" } }', [], 1, None),
+        (f'{FROZEN_ARRAY}, {{ expect = {{ within_s = 20, hold = true, served = "D1" }} }}', [], 0, INCONCLUSIVE),
+        (f'{FROZEN_ARRAY}, {{ expect = {{ within_s = 1, served = "D1" }} }}', [3], 0, INCONCLUSIVE),
     ],
 )
 def test_real_result_is_replaced_only_if_the_timing_has_decided_it(
