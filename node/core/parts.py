@@ -199,7 +199,12 @@ class Parts:
             group_planner=self.group_planner,
             resiliency=self.resiliency,
             core_groups=CoreGroupPlanner(
-                context, state=self.state, beats=self.beats, node_status=self.node_status, interfaces=self.interfaces
+                context,
+                state=self.state,
+                beats=self.beats,
+                node_status=self.node_status,
+                interfaces=self.interfaces,
+                first_witness=self._first_witness,
             ),
         )
 

@@ -30,6 +30,11 @@ class PreVoteChecker:
     def started(self, machine: NodeProcess) -> None:
         self._began[machine.node, machine.run_id] = (machine.clock(), saved_guarantee_us(self._world, machine))
 
+    def published(self, machine: NodeProcess) -> None:
+        """Follow a shorter guarantee. A longer one after that does not prolong the wait that followed the start."""
+        began, saved_us = self._began[machine.node, machine.run_id]
+        self._began[machine.node, machine.run_id] = (began, min(saved_us, machine.timing.sticky))
+
     def requested(self, machine: NodeProcess, term: int, *, transfer: bool) -> None:
         """Record a pre-vote request, unless it was sent during witness arbitration.
 

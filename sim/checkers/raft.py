@@ -222,6 +222,7 @@ class RaftChecker:
         """Check an outgoing heartbeat."""
         self._check_epoch_saved(machine, beat.term)
         guarantees.check_heartbeat(self._world, machine, beat)
+        self.pre_votes.published(machine)
         if machine.core.witness is not None and machine.core.witness.hold is HoldState.HELD:
             self._witness_held_at[machine.node] = machine.clock()
         if beat.quorum and beat.leader == machine.node:

@@ -10,6 +10,7 @@ from collections.abc import Container
 from typing import Final
 
 from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource
+from model.cluster.definition import WitnessResource
 from model.cluster.properties import RELOGIN_US
 from model.cluster.settings import CLUSTER_ADDRESS, CLUSTER_NAME
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Instant, NodeId, ResourceState
@@ -47,7 +48,9 @@ class CoreGroupPlanner:
         beats: Heartbeats,
         node_status: NodeStatusTracker,
         interfaces: Interfaces,
+        first_witness: WitnessResource | None,
     ) -> None:
+        self._first_witness = first_witness
         self._context = context
         self._me = context.me
         self._state = state
@@ -131,7 +134,7 @@ class CoreGroupPlanner:
             return stored
         if database.core.witness_is_stopped:
             self._witness_usable_at = NEVER
-            if self._state.log.configuration.named_witness(database.witness) is not None:
+            if self._state.log.configuration.named_witness(self._first_witness) is not None:
                 return stored  # the voter set has not let go of it yet
             if stored.failing:
                 return replace(stored, failing=False).in_state(ResourceState.ONLINE_PENDING, "it is being restarted")
