@@ -425,14 +425,14 @@ class Observer:
         except grpc.aio.AioRpcError:
             return
 
-    async def all_facts(self) -> list[RecordedFact]:
-        """Return the facts of all responding nodes, ordered by this machine's monotonic clock."""
+    async def all_facts(self, *, earlier: bool = False) -> list[RecordedFact]:
+        """Return the facts of all responding nodes, ordered by this machine's monotonic clock. See `facts`."""
         addresses = await self.driver.addresses()
         running = {m.node for m in await self.driver.members() if m.state is ProcessState.RUNNING}
 
         async def read(node: NodeId, address: Address) -> list[RecordedFact]:
             facts: list[RecordedFact] = []
-            async for fact in self.facts(node, address):
+            async for fact in self.facts(node, address, earlier=earlier):
                 facts.append(fact)
                 if len(facts) >= MAX_FACTS:
                     break

@@ -58,6 +58,7 @@ class FaultWatcher:
 
     async def __aenter__(self) -> FaultWatcher:
         await self.poll(is_first=True)
+        self._recorder.earlier_faults = frozenset(number for number, _ in self._active.values())
         if self._active:
             self._recorder.note(f"the run began with these faults: {'; '.join(self._active)}")
         self._task = asyncio.create_task(self._run(), name="watch for faults")

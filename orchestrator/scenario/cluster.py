@@ -70,7 +70,7 @@ class ClusterUnderTest:
         check_clients = expect is not None and bool(expect.healthy or expect.served or expect.unserved)
         snapshot = await (self.observer.snapshot(retry=True) if check_clients else self.observer.poll_all())
         needs_facts = expect is not None and (expect.migration or expect.logged)
-        facts = await self.observer.all_facts() if needs_facts else ()
+        facts = await self.observer.all_facts(earlier=True) if needs_facts else ()
         online = (fact for fact in facts if fact.kind == FactKind.VM_ONLINE.name)
         seen = replace(
             observation_of(snapshot, {(f.about["group"], f.number("fencing_token")): f.code for f in online}),

@@ -292,8 +292,8 @@ async def _play(
         recorder.note("in containers, a live migration restarts a guest node, which interrupts its roles")
     if problem and not own_lab and any(isinstance(step.action, Fault) for step in scenario.steps):
         recorder.note(
-            "the faults are undone after the verdict, but a VM that has failed too often still needs `hvc online`, "
-            "and one with a damaged disk needs a restore; see `hvc status`"
+            "the faults are undone after the verdict, but operations such as `fill_volume` are not. A VM that has "
+            "failed too often needs `hvc online`, and one with a damaged disk needs a restore; see `hvc status`"
         )
     problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)
     return await judged.conclude(has_waited=bool(problem))

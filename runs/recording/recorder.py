@@ -87,6 +87,8 @@ class Recorder(ABC):
         self.timeline = RunTimeline()
         self._options = options
         self._progress = progress
+        self.earlier_faults: frozenset[int] = frozenset()
+        """The numbers of the faults that were in force when the run began."""
         self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs

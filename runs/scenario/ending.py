@@ -53,7 +53,8 @@ async def _until_failed_over(recorder: Recorder) -> None:
     """Wait for the failovers that are owed, because the repair would hide one that does not happen."""
     began_s = recorder.clock.now_s()
     await recorder.poll()
-    faults = (fault.began for fault in recorder.timeline.active_faults())
+    active = (fault.began for fault in recorder.timeline.active_faults())
+    faults = (fault for fault in active if fault.fault not in recorder.earlier_faults)
     in_force = [fault for fault in faults if fault.kind not in _NOT_REPAIRED]
     await _until_noticed(recorder, in_force)
     await recorder.until_failed_over()

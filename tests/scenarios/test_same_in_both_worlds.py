@@ -25,6 +25,12 @@ from tests.orchestrator.scenario.verdict import assert_passes
 from tests.support.hvc import Hvc
 
 STEPS = {
+    "event stays logged after a restart": """
+        { do = "kill", target = "HyperV-1", expect = { within_s = 30, node = "HyperV-1", state = "DOWN" } },
+        { do = "kill", target = "all" },
+        { do = "start", target = "all", expect = { within_s = 200, healthy = true } },
+        { expect = { within_s = 5, logged = [1135] } },
+    """,
     "hidden LUN is left to the cluster": """
         { do = "add_disk", disk = "LUN 9", size = "16 MiB", retry = true },
         { do = "mask_lun", lun = 9 },
