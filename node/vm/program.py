@@ -33,7 +33,7 @@ from typing import Any, Final
 from model.cluster.vocabulary import FencingToken
 from model.formats import canonical_json
 from model.values import Value
-from runtime.process import local_peer, parent, process_table, python_child, ready
+from runtime.process import guest_signals, local_peer, parent, process_table, python_child, ready
 from runtime.process.child import Child
 
 READY_TIMEOUT_S: Final = 60.0
@@ -314,7 +314,7 @@ class MigratableProgram(Program):
     def _start_worker(self) -> socket.socket:
         ours, theirs = socket.socketpair()
         env = {**self._environment(), MARKER_VARIABLE: self._mark}
-        command = python_child.command("node.vm.worker", str(theirs.fileno()))
+        command = python_child.command(guest_signals.WORKER_MODULE, str(theirs.fileno()))
         with theirs, open(self._file.log or os.devnull, "ab", buffering=0) as log:
             subprocess.Popen(
                 [*command, canonical_json.dump(self._file).decode(), json.dumps(env)],

@@ -8,5 +8,6 @@ from __future__ import annotations
 import signal
 from typing import Final
 
+WORKER_MODULE: Final = "node.vm.worker"
 FREEZE: Final = signal.SIGUSR1
 THAW: Final = signal.SIGUSR2

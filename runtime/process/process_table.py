@@ -70,10 +70,11 @@ def environment_of(pid: int) -> dict[str, str]:
         return {}
 
 
-def parent_of(pid: int) -> int:
-    """Return the pid of a process's parent, or 0 if the process is gone."""
+def parent_with_argument(pid: int, argument: str) -> int:
+    """Return the pid of a process's parent if its command line has this argument, and otherwise 0."""
     try:
-        return psutil.Process(pid).ppid()
+        parent = psutil.Process(pid).parent()
+        return parent.pid if parent is not None and argument in parent.cmdline() else 0
     except _GONE:
         return 0
 

@@ -45,7 +45,7 @@ from orchestrator.operate.requests import send
 from orchestrator.switch import added_ports
 from runtime.process import guest_signals
 from runtime.process.link_store import LinkStore
-from runtime.process.process_table import environment_of, parent_of, start_time
+from runtime.process.process_table import environment_of, parent_with_argument, start_time
 from runtime.security.credentials import Credentials
 
 SWITCH: Final = "switch"
@@ -228,7 +228,8 @@ class LocalNestedDriver(NestedDriver):
     async def _tell_worker(self, name: str, number: signal.Signals, wanted: ProcessState) -> None:
         """Signal a guest node's worker, and wait briefly for the effect, which another reason to freeze may prevent."""
         record = self._program(name)
-        if worker := parent_of(record.pid):
+        # A node whose worker has died has another parent, and is about to exit.
+        if worker := parent_with_argument(record.pid, guest_signals.WORKER_MODULE):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(worker, number)
         for _ in range(WORKER_POLLS):

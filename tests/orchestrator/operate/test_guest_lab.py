@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 from collections.abc import Iterator
@@ -10,8 +11,10 @@ from pathlib import Path
 import pytest
 
 from model import operations as op
+from model.cluster.vocabulary import FencingToken
 from model.errors import Failure
 from model.lab import lab_file
+from node.vm.program import MigratableProgram, ProgramFile
 from orchestrator.driver import processes
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import (
@@ -28,6 +31,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.operate.cluster import nodes
 from orchestrator.operate.nested.drivers import LocalNestedDriver
 from orchestrator.operate.operations import perform
+from runtime.process import guest_signals
 from runtime.process.process_table import start_time
 from runtime.process.system import boot_id
 from tests.support.nested_lab import LAB
@@ -66,19 +70,47 @@ def _record(pid: int) -> ProcessRecord:
 
 
 @pytest.mark.system
-async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(guests: LocalNestedDriver, machine: list[int]) -> None:
-    records = [_record(pid) for pid in machine]
+async def test_freeze_and_thaw_apply_to_every_process_in_the_vm(
+    guests: LocalNestedDriver, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv(MARK, str(guests.hosts.directory.path))
+    pids = tmp_path / "pids"
+    script = f"sleep 600 & echo $$ $! > {pids}.new; mv {pids}.new {pids}; wait"
+    file = ProgramFile("process", ("sh", "-c", script), "")
+    program = MigratableProgram(file, "G1", FencingToken(1), started=print, ended=print)
+    running = asyncio.create_task(program.run("http://127.0.0.1:1"))
 
     async def until(wanted: ProcessState) -> None:
         for record in records:
             while process_state(record, boot_id()) is not wanted:
                 assert not await processes.wait_for_exit(record, boot_id(), 0.01)
 
-    await guests.freeze("G1")
-    await until(ProcessState.FROZEN)
-    assert (await member(guests, "G1")).state is ProcessState.FROZEN
-    await guests.thaw("G1")
-    await until(ProcessState.RUNNING)
+    try:
+        async with asyncio.timeout(60):
+            while not pids.exists():
+                assert not running.done()
+                await asyncio.wait([running], timeout=0.01)
+            records = [_record(int(pid)) for pid in pids.read_text().split()]
+            await guests.freeze("G1")
+            await until(ProcessState.FROZEN)
+            assert (await member(guests, "G1")).state is ProcessState.FROZEN
+            await guests.thaw("G1")
+            await until(ProcessState.RUNNING)
+    finally:
+        program.end()
+        await running
+
+
+@pytest.mark.system
+async def test_freeze_signals_no_parent_but_a_worker(guests: LocalNestedDriver, machine: list[int]) -> None:
+    received: list[int] = []
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(guest_signals.FREEZE, received.append, 1)
+    try:
+        await guests.freeze("G1")
+    finally:
+        loop.remove_signal_handler(guest_signals.FREEZE)
+    assert received == []
 
 
 @pytest.mark.system
