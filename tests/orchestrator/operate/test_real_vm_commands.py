@@ -131,7 +131,7 @@ def test_chaos_cannot_pass_if_an_operator_heals_its_split(hvc: Hvc) -> None:
 def test_watch_sees_a_power_cut(hvc: Hvc) -> None:
     workload = f"{preloaded.PROGRAM} guests power-cut one"
     verdict = json.loads(ok(hvc, "chaos", "--watch", "--workload", workload, "--json"))
-    assert [fault["text"] for fault in verdict["faults"]] == ["power-cut one"]
+    assert [fault["text"] for fault in verdict["faults"]] == ["power_cut one"]
 
 
 def test_command_that_is_no_text_is_refused(hvc: Hvc) -> None:
