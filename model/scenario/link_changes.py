@@ -23,10 +23,8 @@ def rules_after(
     Cuts add up. An impairment replaces the one that the node had on the same link. A heal ends both, at either end.
     """
     rules = unexpired(rules, now)
-    selected = fault.selected(cluster)
+    selected = affected_links(cluster, rules, fault)
     if isinstance(fault, HealLinks):
-        if not fault.target and (not fault.links or LinkKind.GUESTS.value in fault.links):
-            selected += [rule for rule in rules if rule.kind is LinkKind.GUESTS]
         return without_links(rules, selected)
     cuts = [rule for rule in rules if rule.impairment is None]
     impaired = [rule for rule in rules if rule.impairment is not None]
@@ -41,6 +39,27 @@ def rules_after(
         already_cut = _hops(cuts)
         cuts += [_without(rule, already_cut) for rule in selected]
     return tuple(rule for rule in dict.fromkeys((*cuts, *impaired)) if rule.ends)
+
+
+def affected_links(cluster: ClusterDefinition, rules: Sequence[LinkRule], fault: LinkFault) -> list[LinkRule]:
+    """Return the links that a fault acts on. Only the rules tell which guests a heal joins. Raises Failure."""
+    selected = fault.selected(cluster)
+    if isinstance(fault, HealLinks) and not fault.target and (not fault.links or LinkKind.GUESTS.value in fault.links):
+        selected += [rule for rule in rules if rule.kind is LinkKind.GUESTS]
+    return selected
+
+
+def with_links_restored(
+    rules: Iterable[LinkRule], earlier: Iterable[LinkRule], links: Sequence[LinkRule]
+) -> tuple[LinkRule, ...]:
+    """Return the rules with these links as they were in `earlier`. All other links stay as they are."""
+    hops = _hops(links)
+    restored = []
+    for rule in earlier:
+        unaffected = _without(rule, hops).ends
+        if ends := tuple(end for end in rule.ends if end not in unaffected):
+            restored.append(replace(rule, ends=ends))
+    return (*restored, *without_links(rules, links))
 
 
 def without_links(rules: Iterable[LinkRule], links: Iterable[LinkRule]) -> tuple[LinkRule, ...]:

@@ -40,6 +40,7 @@ from model.scenario.faults import (
     ThawProcess,
 )
 from model.scenario.injection import ROLE_TIMEOUT_S, NodeRoles, NoSuchRole, OwedRepairs, readmissions
+from model.scenario.link_changes import affected_links, with_links_restored
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.scenario.targets import LEADER, OWNER_OF, is_role
@@ -94,8 +95,9 @@ class LabFaultInjector:
         self.application: ApplicationUnderTest | None = None
         """It is set while a user's client knows the guests' members and leader."""
         self.owed = OwedRepairs()
-        self.spared_links: tuple[LinkRule, ...] = ()
-        """The link faults from before the run, which a repair leaves or puts back."""
+        self.earlier_links: tuple[LinkRule, ...] | None = None
+        """The link faults from before the run. If they are set, a repair undoes only the run's own changes."""
+        self._changed_links: list[LinkRule] = []
         self._has_paused_node = False
         self._owns_links = False
         """Whether a step has acted on links. If none has, the faults that the lab already had are kept."""
@@ -223,7 +225,9 @@ class LabFaultInjector:
     async def _apply(self, fault: Fault, owner: str = "") -> None:
         """Pass a fault with resolved targets to its handler. `owner` is the node of the VM that it targets, if any."""
         cluster = self._driver.definition
-        self._owns_links |= isinstance(fault, LinkFault)
+        if isinstance(fault, LinkFault):
+            self._owns_links = True
+            self._changed_links += affected_links(cluster, self._driver.link_store.read().rules, fault)
         self.owed.add(fault, cluster)
         await self._before(fault)
         scale = cluster.properties.time_scale
@@ -325,10 +329,16 @@ class LabFaultInjector:
         return set(starting)
 
     async def _heal_links(self) -> None:
-        if not self.spared_links:
+        earlier = self.earlier_links
+        if earlier is None:
             await self._apply(HealLinks())
             return
-        await link_sync.change(self._driver, lambda _rules, now: unexpired(self.spared_links, now))
+
+        def restore(rules: tuple[LinkRule, ...], now: int) -> tuple[LinkRule, ...]:
+            return with_links_restored(rules, unexpired(earlier, now), self._changed_links)
+
+        await link_sync.change(self._driver, restore)
+        self._changed_links.clear()
         if self.undo_log is not None:
             await self.undo_log.forget_links()
 

@@ -158,7 +158,7 @@ async def run_in_running_lab(
         # The repair must undo no fault that the user injected earlier, and nothing that a healthy lab may have.
         for level, snapshot in zip(levels, snapshots, strict=True):
             level.injector.owed.spared = readmissions_in(snapshot.best)
-            level.injector.spared_links = level.driver.link_store.read().rules
+            level.injector.earlier_links = level.driver.link_store.read().rules
         try:
             return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
         finally:

@@ -115,9 +115,9 @@ def run_one(campaign: Campaign, seed: int) -> SeedResult:
     """Run one seed in the current process."""
     began = time.process_time()
     if campaign.nested:
-        verdict = run_nested(random_nested(seed, campaign.plan.minutes), seed, judged=True).verdict
+        verdict = run_nested(random_nested(seed, campaign.plan.minutes), seed, with_verdict=True).verdict
     else:
-        verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True, judged=True)
+        verdict = run_seed(campaign.plan_of(seed), seed, keep_facts=True, with_verdict=True)
     coverage = coverage_of(verdict.performed, verdict.facts)
     coverage.add_orders(verdict.counts)
     coverage.exemptions.update(verdict.exemptions)

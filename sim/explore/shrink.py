@@ -44,16 +44,16 @@ Progress = Callable[[str], None]
 class History:
     """The inputs that determine a history: the lab, the seed and the faults in time order.
 
-    For `judged`, see `run_history`.
+    For `with_verdict`, see `run_history`.
     """
 
     plan: Plan
     seed: int
     schedule: tuple[ScheduledAction, ...]
-    judged: bool = False
+    with_verdict: bool = False
 
     def run(self, *, keep_facts: bool = False) -> SeedVerdict:
-        return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts, judged=self.judged)
+        return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts, with_verdict=self.with_verdict)
 
     def size(self) -> str:
         """Describe the size of the history."""
@@ -287,7 +287,7 @@ class NestedShrinker:
         plan = replace(self.plan, hosts=replace(self.plan.hosts, minutes=minutes))
         hosts = [scheduled for cluster, scheduled in schedule if not cluster]
         nested = [scheduled for cluster, scheduled in schedule if cluster]
-        verdict = run_nested_history(plan, self.seed, hosts, nested, judged=True)
+        verdict = run_nested_history(plan, self.seed, hosts, nested, with_verdict=True)
         if verdict.verdict.ok or kind_of(verdict.verdict.broken) != self.kind:
             return False
         self.plan, self.found, self.schedule = plan, verdict, schedule

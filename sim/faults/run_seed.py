@@ -59,14 +59,14 @@ class SeedVerdict:
     facts: list[Fact] = field(default_factory=list)
     performed: tuple[ScheduledAction, ...] = ()
     exemptions: dict[str, int] = field(default_factory=dict)
-    judged: RunVerdict | None = None
+    run_verdict: RunVerdict | None = None
     """The verdict on its history, if that was recorded and the checkers have passed the seed."""
 
     def compare_with(self, recorder: SimulatedRecorder) -> None:
         """Judge the history of a seed that the checkers have passed. The seed fails if the verdict disagrees."""
         if self.ok:
-            self.judged = judge_seed(recorder)
-            self.broken = disagreement(self.judged)
+            self.run_verdict = judge_seed(recorder)
+            self.broken = disagreement(self.run_verdict)
             self.ok = not self.broken
 
 
@@ -225,9 +225,9 @@ def heal_limit_us(plan: Plan, schedule: Sequence[ScheduledAction] = ()) -> int:
     return HEAL_LIMIT_S * US_PER_S + int(waits_ms * properties.time_scale * US_PER_MS)
 
 
-def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False, judged: bool = False) -> SeedVerdict:
+def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False, with_verdict: bool = False) -> SeedVerdict:
     """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
-    return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts, judged=judged)
+    return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts, with_verdict=with_verdict)
 
 
 @contextmanager
@@ -243,17 +243,17 @@ def infrequent_gc() -> Iterator[None]:
 
 @infrequent_gc()
 def run_history(
-    plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, keep_facts: bool = False, judged: bool = False
+    plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, keep_facts: bool = False, with_verdict: bool = False
 ) -> SeedVerdict:
     """Simulate a lab with the given faults. The result is deterministic except for `wall_s`.
 
-    If `judged`, the run is also recorded like a real one, and fails if `runs.verdict` contradicts the checkers.
+    If `with_verdict`, the run is also recorded like a real one, and fails if `runs.verdict` contradicts the checkers.
     """
     began = time.perf_counter()
     world = CheckedWorld(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
     if plan.lab is not None:
         world.lun_sizes = {lun.id: lun.blocks for lun in plan.lab.luns}
-    recorder = seed_recorder([world], seed) if judged else None
+    recorder = seed_recorder([world], seed) if with_verdict else None
     play = FaultPlayer(world, schedule, recorder)
     broken, healed = "", -1.0
     try:

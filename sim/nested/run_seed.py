@@ -110,9 +110,9 @@ class _Both:
                     self._operator.inject(BreakVm(node.name))
 
 
-def run_nested(plan: NestedPlan, seed: int, *, judged: bool = False) -> NestedVerdict:
+def run_nested(plan: NestedPlan, seed: int, *, with_verdict: bool = False) -> NestedVerdict:
     """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
-    return run_nested_history(plan, seed, *plan.schedule(seed), judged=judged)
+    return run_nested_history(plan, seed, *plan.schedule(seed), with_verdict=with_verdict)
 
 
 @infrequent_gc()
@@ -122,13 +122,13 @@ def run_nested_history(
     hosts: Iterable[ScheduledAction],
     nested: Iterable[ScheduledAction],
     *,
-    judged: bool = False,
+    with_verdict: bool = False,
 ) -> NestedVerdict:
-    """Simulate a nested lab with the given faults. For `judged`, see `run_history`."""
+    """Simulate a nested lab with the given faults. For `with_verdict`, see `run_history`."""
     began = time.perf_counter()
     every_us = int(plan.nested.requests_every_s * US_PER_S)
     lab = NestedLab(plan.host_definition(), plan.nested_definition(), seed, every_us)
-    recorder = seed_recorder([lab.hosts, lab.nested], seed) if judged else None
+    recorder = seed_recorder([lab.hosts, lab.nested], seed) if with_verdict else None
     both = _Both(plan, lab, hosts, nested, recorder)
     broken, healed = "", -1.0
     try:

@@ -47,7 +47,7 @@ class SimulationResult:
     no_effect: tuple[str, ...] = ()
     """A note for each step whose fault changed nothing."""
     verdict: RunVerdict | None = None
-    """The verdict of `hvc run`, if the run was judged. It also covers the repair that follows the steps."""
+    """The verdict of `hvc run`, if it was asked for. It also covers the repair that follows the steps."""
 
 
 def require_simulated(*scenarios: Scenario) -> None:
@@ -62,7 +62,7 @@ def require_simulated(*scenarios: Scenario) -> None:
         raise Failure(Exit.USAGE, text, "run it with `hvc run FILE`")
 
 
-def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> SimulationResult:
+def run(scenario: Scenario, seed: int = 1, *, with_verdict: bool = False) -> SimulationResult:
     """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`.
 
     If the clients fill a disk, the scenario is run again with rarer writes.
@@ -73,14 +73,16 @@ def run(scenario: Scenario, seed: int = 1, *, judged: bool = False) -> Simulatio
         notes = []
         if played is not scenario:
             notes.append(f"each client wrote only every {played.requests_every_s:g} s, so that its VM's disk had room")
-        result = _play(played, lab, notes, judged=judged)
+        result = _play(played, lab, notes, with_verdict=with_verdict)
         if (slower := lab.with_room()) is None:
             return result
         played = slower
 
 
-def _play(scenario: Scenario, lab: SimulatedScenarioLab, notes: Sequence[str], *, judged: bool) -> SimulationResult:
-    if judged:
+def _play(
+    scenario: Scenario, lab: SimulatedScenarioLab, notes: Sequence[str], *, with_verdict: bool
+) -> SimulationResult:
+    if with_verdict:
         criteria = _criteria(scenario)
         clients = ClientChoice(guest_nodes=criteria is not None)
         options = RecorderOptions(

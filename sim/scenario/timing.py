@@ -31,7 +31,10 @@ from .lab import SimulatedScenarioLab
 
 _NOT_PLAYED: Final = "the simulator has not reached it"
 _SEEDS_PER_NODE: Final = 8
-_MAX_SEEDS: Final = 32
+
+
+class _LeaderNotElected(Exception):
+    """None of the seeds has elected the real lab's first leader."""
 
 
 def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
@@ -41,6 +44,15 @@ def corrected_result(scenario: Scenario, real: RealSteps) -> CheckResult | None:
         return None
     if (unverified := _after_unsimulated_fault(scenario, doubtful, real)) is not None:
         return unverified
+    try:
+        return _compared_result(scenario, doubtful, real)
+    except _LeaderNotElected:
+        why = f"the simulator has not started with {real.first_leader} as the leader"
+        text = f"the result of step {doubtful[0]} may be due to the timing, and {why}"
+        return None if real.failed else CheckResult(EXPECTED, INCONCLUSIVE, text, "run the scenario again")
+
+
+def _compared_result(scenario: Scenario, doubtful: Sequence[int], real: RealSteps) -> CheckResult | None:
     steps = _as_performed(scenario.steps[: doubtful[-1]], real.performed)
     scenario = replace(scenario, steps=tuple(map(_simulated, steps)))
     as_written = _problems(scenario, real.first_leader, slack_s=0.0)
@@ -133,14 +145,13 @@ def _problems(scenario: Scenario, leader: str, slack_s: float) -> dict[int, str]
 
 
 def _started(scenario: Scenario, leader: str, slack_s: float) -> SimulatedScenarioLab | None:
-    """Return a started lab, with this leader if one of the first seeds elects it, or None if it is not healthy."""
-    seed = 1 if scenario.seed is None else scenario.seed
-    last_seed = seed + min(_MAX_SEEDS, _SEEDS_PER_NODE * len(scenario.lab.nodes))
-    while True:
+    """Return a started lab with this leader, or None if it is not healthy. Raises _LeaderNotElected."""
+    first_seed = 1 if scenario.seed is None else scenario.seed
+    for seed in range(first_seed, first_seed + _SEEDS_PER_NODE * len(scenario.lab.nodes)):
         lab = SimulatedScenarioLab(scenario, seed, slack_s)
         if lab.start():
             return None
         elected = lab.world.hosts.injector.leader()
-        if not leader or elected is None or elected.name == leader or seed == last_seed:
+        if not leader or elected is None or elected.name == leader:
             return lab
-        seed += 1
+    raise _LeaderNotElected

@@ -15,4 +15,4 @@ from tests.scenarios.files import read
 def played(path: Path) -> SimulationResult:
     """Run a scenario in the simulator, once for all tests that read its facts."""
     with event_limit.budget(math.inf):  # `make test` runs every scenario, whichever test asks for it first
-        return run(read(path), judged=True)
+        return run(read(path), with_verdict=True)

@@ -27,7 +27,7 @@ def scenario(steps: str) -> Scenario:
 
 @pytest.mark.parametrize("steps", WITHOUT_TARGET)
 def test_step_fails_in_the_simulator_and_no_other_vm_is_blamed(steps: str) -> None:
-    verdict = run(scenario(steps), judged=True).verdict
+    verdict = run(scenario(steps), with_verdict=True).verdict
     assert verdict is not None
     assert EXPECTED in [check.name for check in verdict.checks if check.outcome is FAILED]
     assert not any("D2" in check.text for check in verdict.problems)

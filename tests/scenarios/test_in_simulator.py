@@ -31,7 +31,7 @@ def test_every_scenario_explains_itself() -> None:
 @pytest.mark.parametrize("seed", range(1, 1 + amount(1, 10)))
 def test_scenario_meets_its_expectations(path: Path, seed: int) -> None:
     """The outcome must not depend on the seed."""
-    outcome = played(path) if seed == 1 else run(read(path), seed, judged=True)
+    outcome = played(path) if seed == 1 else run(read(path), seed, with_verdict=True)
     assert outcome.problem == ""
     assert outcome.verdict is not None
     assert outcome.verdict.problems == []

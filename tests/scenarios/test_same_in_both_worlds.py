@@ -136,7 +136,7 @@ def scenario(steps: str) -> Scenario:
 
 @CASES
 def test_scenario_passes_in_the_simulator(steps: str) -> None:
-    verdict = run(scenario(steps), judged=True).verdict
+    verdict = run(scenario(steps), with_verdict=True).verdict
     assert verdict is not None
     assert verdict.problems == []
 
@@ -154,7 +154,7 @@ def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
         { do = "unmask_lun", lun = 1 },
         { do = "break_vm", target = "D1", fault = "hang", wait_s = 5 },
     """
-    verdict = run(scenario(steps), judged=True).verdict
+    verdict = run(scenario(steps), with_verdict=True).verdict
     assert verdict is not None
     mask, hang = verdict.timeline.root_faults()
     assert (mask.began.kind, hang.began.kind) == ("mask-lun", "break-vm-hang")
@@ -293,7 +293,7 @@ FILES = {
 
 @pytest.mark.parametrize("text", FILES.values(), ids=FILES)
 def test_file_passes_in_the_simulator(text: str) -> None:
-    verdict = run(parse("test", f'why = "a test"\n{text}'), judged=True).verdict
+    verdict = run(parse("test", f'why = "a test"\n{text}'), with_verdict=True).verdict
     assert verdict is not None
     assert verdict.problems == []
 
@@ -316,7 +316,7 @@ def test_simulator_applies_the_downtime_limit_to_a_role() -> None:
             { do = "online", name = "R", retry = true },
         ]
     """
-    verdict = run(parse("test", text), judged=True).verdict
+    verdict = run(parse("test", text), with_verdict=True).verdict
     assert verdict is not None
     assert [(check.name, check.client) for check in verdict.problems] == [(DOWNTIME, "R")]
 
@@ -326,14 +326,14 @@ def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
         { do = "set_group", name = "D1", settings = { priority = "no-auto-start" }, retry = true, wait_s = 2 },
         { do = "kill", target = "HyperV-1", wait_s = 60 },
     """
-    verdict = run(scenario(steps), judged=True).verdict
+    verdict = run(scenario(steps), with_verdict=True).verdict
     assert verdict is not None
     assert [fault.began.kind for fault in verdict.timeline.root_faults()] == ["set-group", "kill"]
     assert FAILS_OVER in [check.name for check in verdict.problems]
 
 
 def simulated(text: str) -> RunVerdict:
-    verdict = run(parse("test", f'why = "a test"\n{text}'), judged=True).verdict
+    verdict = run(parse("test", f'why = "a test"\n{text}'), with_verdict=True).verdict
     assert verdict is not None
     return verdict
 
@@ -806,6 +806,12 @@ def test_timing_is_checked_with_the_leader_of_the_real_lab(leader: str, outcome:
     steps = '{ do = "kill", target = "HyperV-3", expect = { within_s = 3, online = "D1" } }'
     corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late=[1], first_leader=leader))
     assert (corrected and corrected.outcome) == outcome
+
+
+def test_timing_is_not_checked_with_another_leader() -> None:
+    steps = '{ do = "kill", target = "HyperV-3", expect = { within_s = 3, online = "D1" } }'
+    corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late=[1], first_leader="HyperV-9"))
+    assert (corrected and corrected.outcome) == INCONCLUSIVE
 
 
 @pytest.mark.system

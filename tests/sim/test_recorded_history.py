@@ -112,10 +112,10 @@ def test_outage_after_the_recovery_from_a_fault_fails_a_seed_that_the_checkers_p
     def carries(cables: Cables, group: str) -> bool:
         return group != "D2" or not 60 * US_PER_S < cables._datacenter.now < 70 * US_PER_S
 
-    assert run_history(SMALL, 1, schedule(FAILOVER), judged=True).ok
+    assert run_history(SMALL, 1, schedule(FAILOVER), with_verdict=True).ok
     monkeypatch.setattr(Cables, "carries", carries)
     assert run_history(SMALL, 1, schedule(FAILOVER)).ok
-    verdict = run_history(SMALL, 1, schedule(FAILOVER), judged=True)
+    verdict = run_history(SMALL, 1, schedule(FAILOVER), with_verdict=True)
     assert not verdict.ok
     assert ACCOUNTED in verdict.broken
 
@@ -124,17 +124,17 @@ def test_outage_after_the_recovery_from_a_fault_fails_a_seed_that_the_checkers_p
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_recorder_changes_no_fact_of_a_random_seed_and_the_verdict_agrees(seed: int) -> None:
     plan = random_plan(seed, Plan(minutes=1))
-    verdict = run_seed(plan, seed, keep_facts=True, judged=True)
+    verdict = run_seed(plan, seed, keep_facts=True, with_verdict=True)
     assert verdict.broken == ""
     assert verdict.facts == run_seed(plan, seed, keep_facts=True).facts
-    assert verdict.judged is not None
-    assert outcomes(verdict.judged)[ONE_WRITER] is PASSED
+    assert verdict.run_verdict is not None
+    assert outcomes(verdict.run_verdict)[ONE_WRITER] is PASSED
 
 
 @pytest.mark.search
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_verdict_agrees_while_operators_move_and_replace_disks(seed: int) -> None:
-    assert run_seed(disk_plan(seed, minutes=1), seed, judged=True).broken == ""
+    assert run_seed(disk_plan(seed, minutes=1), seed, with_verdict=True).broken == ""
 
 
 @pytest.mark.search
@@ -142,14 +142,14 @@ def test_verdict_agrees_while_operators_move_and_replace_disks(seed: int) -> Non
 def test_every_outage_has_a_cause_although_faults_are_rare(seed: int) -> None:
     """At the usual rate, some fault accounts for any outage."""
     plan = Plan(nodes=2 + seed % 3, vms=2, minutes=6, fault_every_s=120, requests_every_s=2)
-    assert run_seed(plan, seed, judged=True).broken == ""
+    assert run_seed(plan, seed, with_verdict=True).broken == ""
 
 
 @pytest.mark.search
 @pytest.mark.parametrize("seed", [1, 2])
 def test_recorder_changes_no_fact_of_a_nested_seed_and_the_verdict_agrees(seed: int) -> None:
     plan = random_nested(seed, 1)
-    verdict = run_nested(plan, seed, judged=True).verdict
+    verdict = run_nested(plan, seed, with_verdict=True).verdict
     assert verdict.broken == ""
     assert verdict.facts == run_nested(plan, seed).verdict.facts
 
@@ -164,7 +164,7 @@ def test_claim_that_a_crash_of_the_array_interrupts_is_in_the_history() -> None:
             29: KillProcess("san", at_effect=at_effect),
             45: StartProcess("san"),
         }
-        assert run_history(plan, 1, schedule(actions), judged=True).broken == ""
+        assert run_history(plan, 1, schedule(actions), with_verdict=True).broken == ""
 
 
 def test_repair_of_a_request_that_names_no_node_does_nothing() -> None:

@@ -31,7 +31,7 @@ from .replay import trace_path
 def print_seed(assignment: Campaign, as_json: bool) -> int:
     """Run one seed, print its faults and facts, and return the exit status."""
     plan = assignment.plan_of(assignment.first)
-    verdict = run_seed(plan, assignment.first, keep_facts=True, judged=True)
+    verdict = run_seed(plan, assignment.first, keep_facts=True, with_verdict=True)
     ending = verdict.broken or f"every invariant held; healthy {verdict.healed_s:g} s after the last repair"
     if as_json:
         for fact in verdict.facts:
@@ -48,12 +48,12 @@ def print_seed(assignment: Campaign, as_json: bool) -> int:
 def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: bool) -> None:
     """Shrink a failing seed, write it as a scenario with its trace, and print its timeline."""
     plan = assignment.plan_of(done.seed)
-    verdict: SeedVerdict = run_seed(plan, done.seed, judged=True)
+    verdict: SeedVerdict = run_seed(plan, done.seed, with_verdict=True)
     progress = (
         (lambda _: None) if as_json else (lambda text: print(f"  shrinking seed {done.seed}: {text}", file=sys.stderr))
     )
     try:
-        shrinker = Shrinker(History(plan, done.seed, verdict.performed, judged=True), progress=progress)
+        shrinker = Shrinker(History(plan, done.seed, verdict.performed, with_verdict=True), progress=progress)
     except DoesNotFail as error:
         print(
             f"{error}; to see the original run, repeat the command with --first {done.seed} --seeds 1 --facts",
@@ -64,7 +64,7 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
     name = f"finding-{done.seed}"
     why = f"Found with random seed {done.seed} and shrunk: {shrinker.verdict.broken}"
     scenario = as_scenario(small, name, why)
-    if shrinker.verdict.judged is not None:  # only the verdict has failed, and it needs limits to check outages
+    if shrinker.verdict.run_verdict is not None:  # only the verdict has failed, and it needs limits to check outages
         scenario = replace(scenario, criteria=Criteria())
     if small.plan.real_vms:
         print(
@@ -110,7 +110,7 @@ def _timeline_entries(
 def print_nested_seed(assignment: Campaign, as_json: bool) -> int:
     """Run one seed of a nested lab, print its faults and facts, and return the exit status."""
     plan = random_nested(assignment.first, assignment.plan.minutes)
-    found = run_nested(plan, assignment.first, judged=True)
+    found = run_nested(plan, assignment.first, with_verdict=True)
     if as_json:
         for level, facts in (("hosts", found.host_facts), ("guests", found.nested_facts)):
             for fact in facts:
@@ -129,7 +129,7 @@ def shrink_nested(assignment: Campaign, done: SeedResult, directory: Path, as_js
     """Shrink a failing seed of a nested lab, then save its timeline to a file and print it."""
     plan = random_nested(done.seed, assignment.plan.minutes)
     try:
-        shrinker = NestedShrinker(plan, run_nested(plan, done.seed, judged=True))
+        shrinker = NestedShrinker(plan, run_nested(plan, done.seed, with_verdict=True))
     except DoesNotFail as error:
         print(
             f"{error}; to see the original run, repeat the command with --first {done.seed} --seeds 1 --facts",

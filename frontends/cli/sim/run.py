@@ -100,9 +100,9 @@ def _run_seeds(
     guests = [vm.name for vm in scenario.lab.real_vms]
     for seed in seeds:
         began_s = time.monotonic()
-        outcome = run(scenario, seed, judged=True)
+        outcome = run(scenario, seed, with_verdict=True)
         verdict = outcome.verdict
-        assert verdict is not None, "the run was judged"
+        assert verdict is not None, "it was asked for"
         problem = outcome.problem or next((check.text for check in verdict.problems), "")
         details = detail_lines(verdict, outcome.no_effect)
         notes = tuple(filter(None, (outcome.warning, *details, *(f"{vm}: not verified" for vm in guests))))

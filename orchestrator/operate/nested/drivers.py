@@ -200,8 +200,9 @@ class LocalNestedDriver(NestedDriver):
         """Freeze a process. For a guest node, freeze every process in its VM."""
         if host_name := self._host_lab_name(name):
             await self.hosts.freeze(host_name)
-        else:
-            await self._tell_worker(name, guest_signals.FREEZE, ProcessState.FROZEN)
+        elif await self._tell_worker(name, guest_signals.FREEZE, ProcessState.FROZEN) is not ProcessState.FROZEN:
+            remedy = f"check its VM with `hvc status --lab {self.hosts.directory.name}`, and try again"
+            raise Failure(Exit.UNREACHABLE, f"the VM of {name} has not confirmed the freeze", remedy)
 
     async def thaw(self, name: str) -> None:
         """Undo `freeze`. A guest node stays frozen while its VM is paused or its host is frozen."""
@@ -225,8 +226,8 @@ class LocalNestedDriver(NestedDriver):
             raise Failure(Exit.REFUSED, f"{name} is not running", remedy)
         return record
 
-    async def _tell_worker(self, name: str, number: signal.Signals, wanted: ProcessState) -> None:
-        """Signal a guest node's worker, and wait briefly for the effect, which another reason to freeze may prevent."""
+    async def _tell_worker(self, name: str, number: signal.Signals, wanted: ProcessState) -> ProcessState:
+        """Signal a guest node's worker, wait briefly for the effect, and return the node's state."""
         record = self._program(name)
         # A node whose worker has died has another parent, and is about to exit.
         if worker := parent_with_argument(record.pid, guest_signals.WORKER_MODULE):
@@ -234,8 +235,9 @@ class LocalNestedDriver(NestedDriver):
                 os.kill(worker, number)
         for _ in range(WORKER_POLLS):
             if process_state(record, self._runtime.boot) in (wanted, ProcessState.DEAD):
-                return
+                break
             await asyncio.sleep(WORKER_POLL_S)
+        return process_state(record, self._runtime.boot)
 
     def _programs(self) -> list[ProcessRecord]:
         """Return each node's current process: the one in the VM instance with the highest fencing token."""

@@ -77,6 +77,21 @@ def test_heal_keeps_a_threshold_that_an_operator_has_set_since(lab: Lab) -> None
     assert thresholds(lab) == chosen
 
 
+def test_scenario_repairs_no_link_that_another_operator_has_changed(lab: Lab) -> None:
+    steps = '{ do = "cut", target = "HyperV-2", links = "array", expect = { within_s = 600, not_on = "HyperV-1" } }'
+    (lab.hvc.folder / "waits.toml").write_text(f'why = "It waits for the operator."\nstep = [{steps}]')
+    lab.ok("degrade", "HyperV-2", "bus:A", "--delay=5ms")
+    with killed_afterwards(lab, "run", "--running", "waits.toml", once_status_has="HyperV-2 array"):
+        lab.ok("heal", "HyperV-2", "bus:A")
+        lab.ok("degrade", "HyperV-3", "bus:B", "--delay=7ms")
+        lab.ok("move", "D1", "HyperV-3")
+        until(lambda: json.loads(lab.ok("status", "--json"))["attack"] is None)
+    status = lab.ok("status")
+    assert "7 ms" in status
+    assert "5 ms" not in status
+    assert "HyperV-2 array" not in status
+
+
 def test_next_run_undoes_the_faults_and_the_drain_of_a_killed_scenario(lab: Lab) -> None:
     (lab.hvc.folder / "long.toml").write_text(SCENARIO)
     (lab.hvc.folder / "next.toml").write_text('why = "x"\nstep = [{ expect = { within_s = 60, healthy = true } }]')

@@ -107,7 +107,8 @@ async def test_freeze_signals_no_parent_but_a_worker(guests: LocalNestedDriver, 
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(guest_signals.FREEZE, received.append, 1)
     try:
-        await guests.freeze("G1")
+        with pytest.raises(Failure, match="has not confirmed the freeze"):
+            await guests.freeze("G1")
     finally:
         loop.remove_signal_handler(guest_signals.FREEZE)
     assert received == []

@@ -21,6 +21,6 @@ def test_finding_keeps_the_check_of_outages(tmp_path: Path, monkeypatch: pytest.
     failed = next(done for seed in campaign.seeds() if (done := run_one(campaign, seed)).broken)
     shrink(campaign, failed, tmp_path, as_json=True)
     scenario = parse("finding", (tmp_path / f"finding-{failed.seed}.toml").read_text())
-    verdict = run(scenario, judged=True).verdict
+    verdict = run(scenario, with_verdict=True).verdict
     assert verdict is not None
     assert availability.ACCOUNTED in [check.name for check in verdict.problems]
