@@ -511,9 +511,6 @@ def _read_expectation(table: Table, hosts: LabNames, nested: LabNames | None) ->
         values[key] = listed = table.get(key, choices=(*known, "all"))
         if "all" in listed and len(listed) > 1:
             table.error(key, f"{key} combines 'all' with names", "use one or the other")
-        # a cluster without a leader reports no groups, so "all" must be expanded here
-        if "all" in listed and nested is not None:
-            values[key] = known
     for key in _NODE_LISTS:
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)
     values["logged"] = table.get("logged")

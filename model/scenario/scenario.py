@@ -259,9 +259,12 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     )
 
 
-def unmet_without_leader(expect: Expectation, seen: Observation) -> str:
-    """Return what `unmet` does, for only those conditions that the nodes themselves can refute."""
-    for name in () if expect.online == ("all",) else expect.online:
+def unmet_without_leader(expect: Expectation, seen: Observation, last_met: Observation) -> str:
+    """Return what `unmet` does, for only those conditions that the nodes themselves can refute.
+
+    `last_met` is from before the election, and tells which groups "all" means.
+    """
+    for name in _names(expect.online, last_met):
         if len(nodes := seen.running.get(name, ())) != 1:
             return f"{name} runs on {_join(nodes)}"
     own = Expectation(0.0, down=expect.down, served=expect.served, unserved=expect.unserved, off=expect.off)
@@ -274,7 +277,10 @@ def _missing_evidence(expect: Expectation, seen: Observation, remembered: Observ
         return f"{', '.join(unknown)} did not reply to the status query"
     if (is_relative or expect.online or expect.not_on or expect.node or expect.witness) and not seen.nodes:
         return NO_LEADER
-    if is_relative and not remembered.groups:
+    is_all_compared = ("all",) in (expect.stayed, expect.moved, expect.restarted)
+    if seen.lacks_leader and (is_all_compared or expect.online == ("all",)):
+        return f"{NO_LEADER} one of the two clusters"
+    if (is_relative and not remembered.groups) or (is_all_compared and remembered.lacks_leader):
         return "nothing was remembered; add `remember = true` to an earlier step that has a leader"
     return ""
 

@@ -42,6 +42,7 @@ from runs.recording.groups import ClientChoice, guest_node_names
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
 from runs.scenario.lab import RealSteps
+from runs.scenario.moves import may_move
 from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
 from runs.verdict.conduct import EXPECTED
@@ -288,7 +289,8 @@ async def _play(
     problem = await runner.run_steps(switched_on)
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
-    if problem and scenario.nested is not None and isinstance(hosts.driver, Compose):
+    has_moves = any(may_move(step.action) for step in scenario.steps if step.action is not None)
+    if problem and has_moves and scenario.nested is not None and isinstance(hosts.driver, Compose):
         recorder.note("in containers, a live migration restarts a guest node, which interrupts its roles")
     if problem and not own_lab and any(isinstance(step.action, Fault) for step in scenario.steps):
         recorder.note(

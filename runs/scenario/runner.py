@@ -45,6 +45,7 @@ class ScenarioRunner:
         self.not_recovered: dict[str, list[str]] = {}
         self.expected_until_s = math.inf if scenario.timed else -math.inf
         self._scenario = scenario
+        self._guest_nodes = [] if scenario.nested is None else [node.name for node in scenario.nested.nodes]
         self._lab = lab
         self._remembered = Observation()
         self._replies = ExpectedReplies()
@@ -172,12 +173,10 @@ class ScenarioRunner:
                 return lambda: RequestReply(NO_REPLY, f"the storage migration of {vm} has not ended")
 
     def _follow_guest_nodes(self, action: Action) -> None:
-        nested = self._scenario.nested
-        guest_nodes = [] if nested is None else [node.name for node in nested.nodes]
-        if isinstance(action, BreakVm) and action.damages_disk and action.target in guest_nodes:
+        if isinstance(action, BreakVm) and action.damages_disk and action.target in self._guest_nodes:
             self._damaged_nodes.add(action.target)
         if (stop := stop_in(action)) is not None:
-            self._stopped_nodes.update(name for name in guest_nodes if name.lower() == stop.group.lower())
+            self._stopped_nodes.update(name for name in self._guest_nodes if name.lower() == stop.group.lower())
 
     async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
         """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
@@ -209,19 +208,25 @@ class ScenarioRunner:
 
     async def _first_violation(self, expect: Expectation, end_us: int) -> str:
         """Check an expectation until a time. An election is no violation: the next leader tells what has changed."""
+        last_met = Observation()
         while True:
             seen = await self._observe(expect)
             missing = unmet(expect, seen, self._remembered)
             awaits_leader = missing.startswith(NO_LEADER)
-            if violation := unmet_without_leader(expect, seen) if awaits_leader else missing:
+            if violation := unmet_without_leader(expect, seen, last_met) if awaits_leader else missing:
                 return violation
+            if not awaits_leader:
+                last_met = seen
             election_us = self._duration_us(ROLE_TIMEOUT_S) if awaits_leader else 0
             if not await self._next_poll(end_us + election_us):
                 return missing
 
     async def _observe(self, expect: Expectation) -> Observation:
         unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies
-        seen = replace(await self._lab.observe(expect), unanswered=unanswered)
+        seen = await self._lab.observe(expect)
+        # A guest node is a VM, but it has no clients of its own.
+        with_clients = {name: why for name, why in seen.why_unserved.items() if name not in self._guest_nodes}
+        seen = replace(seen, unanswered=unanswered, why_unserved=with_clients)
         return self._moves.without_earlier_outcomes(seen) if self._expects_moves else seen
 
     async def _next_poll(self, end_us: int) -> bool:

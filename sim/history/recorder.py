@@ -166,6 +166,7 @@ class SimulatedRecorder(Recorder):
 
     async def read_back_before_stop(self, stop: GroupStop) -> None:
         """Only record the intention. A disk is read when its VM is removed, or else at the end of the run."""
+        self._poll()  # the group may just have started
         if (group := self.group(stop.group)) is not None:
             self.history.add(rec.StopPlanned(group.client, stop.removes, at_s=self.clock.now_s()))
 

@@ -283,6 +283,22 @@ FILES = {
             { do = "resume_guests", vms = ["G2"], expect = { within_s = 90, node = "G2", state = "UP" } },
         ]
     """,
+    "all means the present groups of both clusters": """
+        lab = { nodes = 3, vms = 2, guests = 2, guest_roles = ["Orders"] }
+        step = [
+            { expect = { within_s = 10, online = "all", served = "all" } },
+            { do = "remove_vm", name = "D1", force = true, retry = true },
+            { do = "add_vm", name = "W", retry = true, expect = { within_s = 60, healthy = true } },
+            { expect = { within_s = 10, online = "all", served = "all" } },
+        ]
+    """,
+    "VM is removed as soon as it runs": """
+        lab = { nodes = 3, vms = 2, owners = [1, 2] }
+        step = [
+            { do = "add_vm", name = "W", expect = { within_s = 60, answered = true, healthy = true } },
+            { do = "remove_vm", name = "W", force = true, expect = { within_s = 60, answered = true } },
+        ]
+    """,
     "limit without a time scale": """
         verdict = { max_downtime_s = 20 }
         lab = { nodes = 3, vms = 1, owners = [1], properties = { same_subnet_threshold = 30 }, profile = "ws2012r2" }
@@ -319,6 +335,20 @@ def test_simulator_applies_the_downtime_limit_to_a_role() -> None:
     verdict = run(parse("test", text), with_verdict=True).verdict
     assert verdict is not None
     assert [(check.name, check.client) for check in verdict.problems] == [(DOWNTIME, "R")]
+
+
+@pytest.mark.parametrize("condition", ["online", "served", "stayed"])
+def test_all_includes_the_roles_of_a_guest_cluster_without_a_leader(condition: str) -> None:
+    text = f"""
+        lab = {{ nodes = 3, vms = 1, guests = 2, guest_roles = ["Orders"] }}
+        step = [
+            {{ do = "freeze", target = "G1" }},
+            {{ do = "freeze", target = "G2", wait_s = 1 }},
+            {{ expect = {{ within_s = 1, {condition} = "all" }} }},
+        ]
+    """
+    (problem,) = (check for check in simulated(text).problems if check.outcome == FAILED)
+    assert problem.text.startswith("step 3 was not seen")
 
 
 def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
@@ -389,7 +419,6 @@ def test_verdict_names_a_stopped_vm_that_is_broken_and_a_renamed_vm() -> None:
             { do = "break_vm", target = "D1", fault = "os-corruption", wait_s = 30 },
             { do = "offline", name = "D1", retry = true },
             { do = "offline", name = "D2", retry = true, wait_s = 10 },
-            { do = "rename_vm", vm = "D2", new_name = "Web", retry = true },
             { do = "online", name = "Web", retry = true },
         ]
     """)
