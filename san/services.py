@@ -17,6 +17,7 @@ import grpc.aio
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import HEADER_BLOCKS, OWN_LUN_ANCHOR, LunId
 from model.storage.scsi import Nexus, Registration
+from runtime.process.config import COPY_INITIATOR_PREFIX
 from runtime.process.logs import OncePerSender
 from runtime.rpc import guard, scsi_codec
 from runtime.security import credentials, storage
@@ -203,8 +204,9 @@ class SanAdminService(san_pb2_grpc.SanAdminServicer):
         return await self._administer(lambda number: DeleteLun(number, LunId(request.lun), request.force, request.undo))
 
     async def MaskLun(self, request: san_pb2.LunMaskRequest, context: Context) -> san_pb2.LunReply:
-        """Hide a LUN from an initiator."""
-        return await self._administer(lambda number: Mask(number, LunId(request.lun), request.initiator))
+        """Hide a LUN from an initiator, also after a restart."""
+        overrides = not request.initiator.startswith(COPY_INITIATOR_PREFIX)  # no configuration names one of those
+        return await self._administer(lambda number: Mask(number, LunId(request.lun), request.initiator, overrides))
 
     async def UnmaskLun(self, request: san_pb2.LunMaskRequest, context: Context) -> san_pb2.LunReply:
         """Give an initiator access to a LUN."""

@@ -58,7 +58,6 @@ class FaultWatcher:
 
     async def __aenter__(self) -> FaultWatcher:
         await self.poll(is_first=True)
-        self._recorder.earlier_faults = frozenset(number for number, _ in self._active.values())
         if self._active:
             self._recorder.note(f"the run began with these faults: {'; '.join(self._active)}")
         self._task = asyncio.create_task(self._run(), name="watch for faults")
@@ -123,7 +122,7 @@ class FaultWatcher:
                     self._end(text)
             for fault in new:
                 if is_first:
-                    self._begin(fault, age_s=time.monotonic() - self._recorder.timeline.begin_s)
+                    self._begin(fault, age_s=time.monotonic() - self._recorder.timeline.begin_s, is_earlier=True)
                 else:
                     await self._begin_observed(fault, await self._onset_us(fault, seen_us))
             self._notice_recovery()
@@ -229,14 +228,21 @@ class FaultWatcher:
         self.schedule.catch_up()
         self.schedule.action(step)
 
-    def _begin(self, fault: VisibleFault, age_s: float = 0.0, key: str = "") -> None:
+    def _begin(self, fault: VisibleFault, age_s: float = 0.0, key: str = "", *, is_earlier: bool = False) -> None:
         """Record a fault. `key` is the text under which `_visible` yields it, if that differs."""
         self._recorder.say(fault.text, age_s)
         process, _, network = fault.change or ("", "", "")
         if network and process.startswith("switch"):
             self._recorder.note(f"{fault.text}: {PUBLISHED_PORTS}")
         number = self._recorder.begin_fault(
-            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, lun=fault.lun, age_s=age_s
+            fault.kind,
+            fault.text,
+            fault.impact,
+            client=fault.client,
+            onset_s=self._onset_s,
+            lun=fault.lun,
+            is_earlier=is_earlier,
+            age_s=age_s,
         )
         self._active[key or fault.text] = (number, fault)
         self.schedule.catch_up()

@@ -87,8 +87,6 @@ class Recorder(ABC):
         self.timeline = RunTimeline()
         self._options = options
         self._progress = progress
-        self.earlier_faults: frozenset[int] = frozenset()
-        """The numbers of the faults that were in force when the run began."""
         self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
@@ -180,13 +178,16 @@ class Recorder(ABC):
         onset_s: float | None = None,
         absent: tuple[str, ...] = (),
         lun: int | None = None,
+        is_earlier: bool = False,
         age_s: float = 0.0,
     ) -> int:
         """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
         at_s = self.clock.now_s() - age_s
         number = next(self._fault_numbers)
         text = self._graceful_ends.pop(text, text)
-        began = rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, lun, at_s=at_s)
+        began = rec.FaultBegan(
+            number, kind, text, impact, client, survivable, onset_s, absent, lun, is_earlier, at_s=at_s
+        )
         self.history.add(began)
         return number
 

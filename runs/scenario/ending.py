@@ -54,8 +54,7 @@ async def _until_failed_over(recorder: Recorder) -> None:
     began_s = recorder.clock.now_s()
     await recorder.poll()
     active = (fault.began for fault in recorder.timeline.active_faults())
-    faults = (fault for fault in active if fault.fault not in recorder.earlier_faults)
-    in_force = [fault for fault in faults if fault.kind not in _NOT_REPAIRED]
+    in_force = [fault for fault in active if not fault.is_earlier and fault.kind not in _NOT_REPAIRED]
     await _until_noticed(recorder, in_force)
     await recorder.until_failed_over()
     waited_s = recorder.clock.now_s() - began_s

@@ -23,7 +23,7 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     if timeline.ended is None or timeline.errors:
         text = summarize(timeline.errors) or "the run did not end"
         return CheckResult(TESTED, INCONCLUSIVE, text, "see `hvc status`, and run again")
-    faults = timeline.root_faults()
+    faults = [fault for fault in timeline.root_faults() if not fault.began.is_earlier]
     effective = sum(not fault.no_effect for fault in faults)
     if effective:
         return CheckResult(TESTED, PASSED, f"{effective} of {count(len(faults), 'fault')} took effect")
@@ -35,7 +35,7 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     if criteria is None:
         return CheckResult(TESTED, NOT_CHECKED, "no fault was seen")
     if not criteria.watch:
-        reasons = [f"{fault.began.text}: {fault.no_effect}" for fault in timeline.faults.values()]
+        reasons = [f"{fault.began.text}: {fault.no_effect}" for fault in timeline.faults.values() if fault.no_effect]
         text = summarize(["no fault took effect", *reasons], limit=2)
         return CheckResult(TESTED, INCONCLUSIVE, text, "choose other faults")
     if timeline.facts:

@@ -287,6 +287,8 @@ class FaultBegan(_Record):
     absent: tuple[str, ...] = ()
     """The application's members that it takes away from the others, which should then serve without them."""
     lun: int | None = None
+    is_earlier: bool = False
+    """It was in force when the run began, so it is no test of the run's."""
 
 
 class FaultsPlanned(_Record):

@@ -227,7 +227,7 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     stats = timeline.clients[vm]
     if vm in timeline.removed:
         text = f"{vm} or the disk with its writes has left the cluster, through a removal or a forced quorum"
-        return CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove it after the run, or see `hvc status`")
+        return CheckResult(NO_LOSS, INCONCLUSIVE, text, "remove the VM or disk only after the run")
     if result.error:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")
     is_running = not stats.error and stats in timeline.expected_clients()

@@ -56,6 +56,8 @@ class Administration:
             case DeleteLun():
                 return self._delete(event, lun)
             case Mask():
+                if event.overrides_config and event.initiator in lun.initiators:
+                    lun.hidden_from.add(event.initiator)
                 lun.initiators.discard(event.initiator)
             case Unmask():
                 if not 0 < len(event.initiator) <= MAX_INITIATOR_NAME:
@@ -63,6 +65,7 @@ class Administration:
                 if event.initiator not in lun.initiators and len(lun.initiators) >= MAX_INITIATORS:
                     return (AdminReply(event.request, AdminError.TOO_MANY_INITIATORS),)
                 lun.initiators.add(event.initiator)
+                lun.hidden_from.discard(event.initiator)
             case _:
                 assert_never(event)
         return lun.save(), AdminReply(event.request)

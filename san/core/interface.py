@@ -96,11 +96,15 @@ class DeleteLun(Value):
 
 
 class Mask(Value):
-    """Hide a LUN from an initiator. The initiator's registrations remain until they are cleared or preempted."""
+    """Hide a LUN from an initiator. The initiator's registrations remain until they are cleared or preempted.
+
+    With `overrides_config`, the LUN stays hidden after a restart, even if the array's configuration presents it.
+    """
 
     request: int
     lun: LunId
     initiator: str
+    overrides_config: bool = False
 
 
 class Unmask(Value):
@@ -129,6 +133,8 @@ class LunImage(Value):
     registrations: tuple[tuple[Nexus, int], ...] = ()
     holder: Nexus | None = None
     type: ReservationType | None = None
+    hidden_from: tuple[str, ...] = ()
+    """The sorted names of the initiators that a `Mask` with `overrides_config` has removed."""
 
 
 class ArrayImage(Value):

@@ -98,6 +98,7 @@ class LogicalUnit:
         self.id: LunId = image.lun
         self.blocks = image.blocks
         self.initiators = set(image.initiators)
+        self.hidden_from = set(image.hidden_from)
         self.reservations = Reservations(image, capable=ptpl)
         self.thin = thin
         self.removable = removable
@@ -108,13 +109,15 @@ class LogicalUnit:
         """Whether anyone but the LUN's creator may rely on it. After a power loss, the array assumes so."""
 
     def image(self) -> LunImage:
-        return LunImage(self.id, self.blocks, tuple(sorted(self.initiators)), *self.reservations.parts())
+        initiators = tuple(sorted(self.initiators))
+        hidden_from = tuple(sorted(self.hidden_from))
+        return LunImage(self.id, self.blocks, initiators, *self.reservations.parts(), hidden_from)
 
     def save(self) -> SaveImage:
         """Return the effect that persists this LUN. Registrations and the reservation are included only with APTPL."""
         now = self.image()
         if not self.reservations.persists:
-            now = LunImage(now.lun, now.blocks, now.initiators)
+            now = LunImage(now.lun, now.blocks, now.initiators, hidden_from=now.hidden_from)
         return SaveImage(self.id, now)
 
     def is_visible_to(self, initiator: str) -> bool:

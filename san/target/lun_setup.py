@@ -20,7 +20,7 @@ class SetupError(Exception):
 
 
 async def set_up_luns(target: Target, media: Media, config: ArrayConfig) -> None:
-    """Create, grow, mask and unmask LUNs as configured. Raises SetupError."""
+    """Create, grow, mask and unmask LUNs as configured, but keep an administrator's masks. Raises SetupError."""
     for vm, luns in config.guest_luns.items():
         for lun in sorted(luns.intersection(media.images)):
             _require_unused_by_hosts(media, lun, vm)
@@ -34,7 +34,8 @@ async def set_up_luns(target: Target, media: Media, config: ArrayConfig) -> None
         for name in sorted(present - wanted):
             if config.replace_masks and not name.startswith(COPY_INITIATOR_PREFIX):
                 await _administer(target, f"hiding LUN {lun} from {name}", partial(Mask, lun=lun, initiator=name))
-        for name in sorted(wanted - present):
+        hidden = set(media.images[lun].hidden_from if lun in media.images else ())
+        for name in sorted(wanted - present - hidden):
             await _administer(target, f"--unmask {lun}:{name}", partial(Unmask, lun=lun, initiator=name))
 
 

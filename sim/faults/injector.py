@@ -216,6 +216,8 @@ class FaultInjector:
             case CrashResource():
                 for machine in world.machines.values():
                     machine.monitor.kill_resource(fault.target)
+            case HideLun() | PresentLun() if not world.array.alive:
+                raise NoSuchTarget(f"cannot change the mask of LUN {fault.lun}: the array is not responding")
             case HideLun() | PresentLun():
                 world.array.mask(LunId(fault.lun), masked=isinstance(fault, HideLun))
             case RepairAll():

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from model.scenario.targets import ARRAY
+
 if TYPE_CHECKING:
     from sim.checkers.lab import CheckedWorld
     from sim.world.machine import Machine
@@ -19,6 +21,15 @@ def lasting_faults(world: CheckedWorld) -> dict[str, object]:
         "witness": set(world.share.dead),
         "nodes": [_of_machine(machine) for machine in world.machines.values()],
     }
+
+
+def doomed_processes(world: CheckedWorld) -> set[str]:
+    """Return the running processes whose kill or freeze still waits for its `at_effect`."""
+    running = [machine for machine in world.machines.values() if machine.alive]
+    found = {machine.name for machine in running if machine.crash_in is not None or machine.freeze_in is not None}
+    if world.array.alive and world.array.crash_in is not None:
+        found.add(ARRAY)
+    return found
 
 
 def _of_machine(machine: Machine) -> dict[str, object]:

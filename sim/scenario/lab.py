@@ -11,7 +11,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action
-from model.scenario.faults import Fault
+from model.scenario.faults import Fault, RepairAll, StartProcess, ThawProcess
 from model.scenario.injection import ROLE_TIMEOUT_S
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
@@ -20,6 +20,7 @@ from runs.clock import Clock, ShownWait
 from runs.scenario.lab import FindProblems, Injection
 from sim.checkers.lab_state import checked_state
 from sim.faults.injector import NoSuchTarget, NotElected
+from sim.faults.lasting import doomed_processes
 from sim.faults.schedule import ScheduledAction
 from sim.history.recorder import SimulatedRecorder
 
@@ -50,6 +51,7 @@ class SimulatedScenarioLab:
         self.recorder: SimulatedRecorder | None = None
         self.reason = ""
         self._scenario = scenario
+        self._repaired_too_soon: set[str] = set()
         self._slack_s = slack_s
         for cluster in self.world.clusters:
             cluster.injector.luns.is_like_hvc = not scenario.timed
@@ -58,6 +60,14 @@ class SimulatedScenarioLab:
     @property
     def owed_repairs(self) -> list[Fault]:
         return list(chain.from_iterable(cluster.injector.owed for cluster in self.world.clusters))
+
+    @property
+    def spared_processes(self) -> list[str]:
+        """The processes whose kill or freeze has not happened, because they never reached its `at_effect`."""
+        return sorted(self._repaired_too_soon | self._doomed_processes())
+
+    def _doomed_processes(self) -> set[str]:
+        return set().union(*(doomed_processes(cluster.world) for cluster in self.world.clusters))
 
     def with_room(self) -> Scenario | None:
         """Return the scenario with rarer writes if a client has filled its VM's disk, an outage that no step means."""
@@ -110,6 +120,7 @@ class SimulatedScenarioLab:
         end_us = self._deadline(0 if self._scenario.timed else ROLE_TIMEOUT_S)
         while True:
             before = world.fault_state()
+            doomed = self._doomed_processes()
             try:
                 with nullcontext() if recorder is None else recorder.injecting(action, lambda: world.last_reply):
                     self.performed.append(ScheduledAction(world.now, world.inject(action, cluster)))
@@ -119,6 +130,8 @@ class SimulatedScenarioLab:
                     raise Failure(Exit.NOT_FOUND, str(error)) from None
             world.run_until(world.now + POLL_US)
         changed = world.fault_state() != before
+        if isinstance(action, StartProcess | ThawProcess | RepairAll):
+            self._repaired_too_soon |= doomed - self._doomed_processes()
         self._wait_for_operations(None)
         return Injection(changed, world.last_reply, world.other_side)
 

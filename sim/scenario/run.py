@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from model.errors import Exit, Failure
+from model.formats.wording import listed
 from model.history.facts import Fact
 from model.lab.lab import LAB_TIME_SCALE
 from model.lab.scenario_file import Scenario
@@ -108,6 +109,9 @@ def _play(
     lab.recorder.begin()  # the lab may never have become healthy
     for note in notes:
         lab.recorder.note(note)
+    if lab.spared_processes and not problem and not scenario.timed:  # a campaign's history repeats what happened
+        names = listed(lab.spared_processes)
+        lab.recorder.error(f"the fault of {names} has not happened; lower its `at_effect`, or wait longer after it")
     return replace(
         result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
     )

@@ -83,9 +83,7 @@ class SimArray:
             self.feed(array_io.Unmask(0, lun, initiator_name(node.name)))
 
     def mask(self, lun: LunId, *, masked: bool = True) -> None:
-        """Hide a LUN from every node, or present it again. Do nothing while the array is down."""
-        if not self.alive:
-            return
+        """Hide a LUN from every node, or present it again."""
         (self.masked.add if masked else self.masked.discard)(lun)
         request = array_io.Mask if masked else array_io.Unmask
         for node in self._world.definition.nodes:

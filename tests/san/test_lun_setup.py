@@ -15,7 +15,7 @@ from model.lab import lab_file
 from model.vms.guest_network import guest_initiator
 from orchestrator.launch import container_configs
 from runtime.process.config import COPY_INITIATOR_PREFIX, ArrayConfig
-from san.core.interface import CreateLun, DeleteLun, ResizeLun, Unmask
+from san.core.interface import CreateLun, DeleteLun, Mask, ResizeLun, Unmask
 from san.target.backing_store import Media
 from san.target.command_journal import CommandJournal
 from san.target.driver import Target
@@ -58,6 +58,18 @@ async def test_restart_hides_a_lun_from_outside_initiators_but_not_from_an_expor
             await target.administer(partial(Unmask, lun=LUN, initiator=name))
     async with started(tmp_path) as (_, media):
         assert set(media.images[LUN].initiators) == {initiator_name("H1"), export}
+
+
+async def test_administrators_mask_outlasts_a_restart_until_it_is_removed(tmp_path: Path) -> None:
+    host = initiator_name("H1")
+    async with started(tmp_path) as (target, _):
+        await target.administer(partial(Mask, lun=LUN, initiator=host, overrides_config=True))
+    async with started(tmp_path) as (target, media):
+        assert media.images[LUN].initiators == ()
+        await target.administer(partial(Unmask, lun=LUN, initiator=host))
+    for keys, user in ((FOR_GUEST, guest_initiator("G1")), ("", host)):
+        async with started(tmp_path, keys) as (_, media):
+            assert media.images[LUN].initiators == (user,)
 
 
 async def test_guest_keeps_its_own_used_lun_but_gets_none_from_the_hosts(tmp_path: Path) -> None:

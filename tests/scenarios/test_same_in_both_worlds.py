@@ -37,6 +37,14 @@ STEPS = {
         { do = "move_storage", vm = "D1", to = "LUN 9", retry = true, reply = "failed" },
         { expect = { within_s = 60, online = "D1", storage_migration = "failed" } },
     """,
+    "hidden LUN stays hidden after a restart of the array": """
+        { do = "mask_lun", lun = 2, wait_s = 3 },
+        { do = "kill", target = "san", wait_s = 2 },
+        { do = "start", target = "san", wait_s = 30 },
+        { expect = { within_s = 30, hold = true, unserved = "D1" } },
+        { do = "unmask_lun", lun = 2 },
+        { do = "online", name = "D1", retry = true, expect = { within_s = 120, served = "D1" } },
+    """,
     "hidden LUN cannot be surveyed": """
         { do = "add_disk", disk = "LUN 9", size = "16 MiB", retry = true },
         { do = "mask_lun", lun = 9 },
@@ -351,6 +359,15 @@ def test_all_includes_the_roles_of_a_guest_cluster_without_a_leader(condition: s
     assert problem.text.startswith("step 3 was not seen")
 
 
+@pytest.mark.parametrize("do", ["kill", "freeze"])
+@pytest.mark.parametrize("then", ["", ', { do = "repair" }'])
+def test_fault_that_never_reaches_its_effect_is_no_pass(do: str, then: str) -> None:
+    fault = f'{{ do = "{do}", target = "HyperV-1", at_effect = 500, wait_s = 1 }}'
+    (problem,) = simulated(f"lab = {{ nodes = 3, vms = 1 }}\nstep = [{fault}{then}]").problems
+    assert problem.outcome == INCONCLUSIVE
+    assert "the fault of HyperV-1 has not happened" in problem.text
+
+
 def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
     steps = """
         { do = "set_group", name = "D1", settings = { priority = "no-auto-start" }, retry = true, wait_s = 2 },
@@ -419,6 +436,7 @@ def test_verdict_names_a_stopped_vm_that_is_broken_and_a_renamed_vm() -> None:
             { do = "break_vm", target = "D1", fault = "os-corruption", wait_s = 30 },
             { do = "offline", name = "D1", retry = true },
             { do = "offline", name = "D2", retry = true, wait_s = 10 },
+            { do = "rename_vm", vm = "D2", new_name = "Web", retry = true },
             { do = "online", name = "Web", retry = true },
         ]
     """)

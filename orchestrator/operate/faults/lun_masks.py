@@ -51,5 +51,5 @@ async def _change_mask(observer: Observer, lun: int, initiators: Sequence[str], 
         request = san_pb2.LunMaskRequest(lun=lun, initiator=initiator)
         result = await channels.unary(admin.MaskLun if masked else admin.UnmaskLun, request, MASK_TIMEOUT_S)
         if result.reply is None or not result.reply.ok:
-            reason = result.detail if result.reply is None else result.reply.text
+            reason = "the array is not responding" if result.reply is None else result.reply.text
             raise Failure(Exit.REFUSED, f"cannot change the mask of LUN {lun}: {reason}", "see `hvc status`")

@@ -216,7 +216,7 @@ def test_watch_selects_its_lab_for_commands_and_notes_earlier_faults_and_an_unfi
     result = json.loads(done.stdout)
     assert any("HyperV-1 to array" in note for note in result["notes"])
     unfinished = [check["name"] for check in result["checks"] if check["outcome"] == "inconclusive"]
-    assert (done.returncode, unfinished) == (Exit.INCONCLUSIVE, ["--workload succeeds"])
+    assert (done.returncode, unfinished) == (Exit.INCONCLUSIVE, ["the lab was put to a test", "--workload succeeds"])
 
 
 def test_watch_waits_until_its_last_fault_has_taken_effect(lab: Lab) -> None:
