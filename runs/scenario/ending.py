@@ -33,6 +33,7 @@ async def end_steps(
         return problem
     for number in runner.late_steps:
         recorder.note(f"step {number} was met only after its `within_s`, in the extra time that real processes get")
+    await watch()  # the last step may have repaired a fault
     criteria = recorder.timeline.began.criteria
     has_new_fault = any(fault.began.at_s >= runner.expected_until_s for fault in recorder.timeline.faults.values())
     if criteria is not None or has_new_fault:
