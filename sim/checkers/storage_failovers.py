@@ -43,7 +43,9 @@ def _check(world: ExcusingWorld, leader: NodeProcess, command: AssignGroup) -> N
         return  # the owner has storage, or the group has another reason to leave
     # Heartbeats may be this late, so the leader may be acting on an earlier loss.
     detection_us = max(timing.detection for timing in timings_since(world, owner.array_answered_at))
-    is_recent = world.now - owner.array_answered_at < detection_us
+    # If the array has replied through another node, the owner lacked nothing until it noticed the loss.
+    had_storage_at = lost_at if owner.redirected_answer_at > lost_at else owner.array_answered_at
+    is_recent = world.now - had_storage_at < detection_us
     reached_at = world.machines[command.owner].array_answered_at
     if reached_at < lost_at and not world.excuses(Exemption.RECENT_STORAGE_LOSS, when=is_recent):
         name = world.definition.node_name

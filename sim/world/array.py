@@ -421,6 +421,8 @@ class ArrayPath:
         if session is not None and not self.redirected:  # the node never sees a reply on a session that it gave up
             self._machine.array_answered_at = self._world.now
             self._machine.array_lost_at = None
+        elif session is not None:
+            self._machine.redirected_answer_at = self._world.now
         for tag, result in results:
             waiting = self._outstanding.pop(tag, None)
             if waiting is not None:

@@ -76,6 +76,8 @@ class NodeProcess:
     batching: bool
     array_answered_at: int = 0
     """When the node last got a result on a direct path."""
+    redirected_answer_at: int = 0
+    """When the node last got a result through another node."""
     array_lost_at: int | None = None
     """When the node lost its last direct session, unless it has had a result since."""
 

@@ -233,3 +233,12 @@ def test_group_may_move_to_a_host_without_storage_only_within_the_detection_time
     owner.array_answered_at += 1
     with excused(world, Exemption.RECENT_STORAGE_LOSS):
         storage_failovers._check(world, leader(world), move)
+
+    owner.array_answered_at = 0
+    owner.redirected_answer_at = world.now
+    owner.array_lost_at = world.now - owner.timing.detection
+    with reported(world, "fails over for lack of storage"):
+        storage_failovers._check(world, leader(world), move)
+    owner.array_lost_at += 1
+    with excused(world, Exemption.RECENT_STORAGE_LOSS):
+        storage_failovers._check(world, leader(world), move)
