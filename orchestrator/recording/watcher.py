@@ -242,6 +242,7 @@ class FaultWatcher:
             onset_s=self._onset_s,
             lun=fault.lun,
             is_earlier=is_earlier,
+            lasts_s=fault.lasts_s,
             age_s=age_s,
         )
         self._active[key or fault.text] = (number, fault)

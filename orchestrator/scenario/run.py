@@ -41,7 +41,7 @@ from orchestrator.recording.recorder import RunRecorder
 from runs.recording.groups import ClientChoice, guest_node_names
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
-from runs.scenario.lab import RealSteps
+from runs.scenario.lab import SLACK_S, RealSteps
 from runs.scenario.moves import may_move
 from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
@@ -53,7 +53,7 @@ from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator, readmissions_in
 from .lab import KILLS_ORCHESTRATOR, fault_categories, lab_for, require_no_own_lab, require_real
-from .running_lab import HEALTHY_S, SLACK_S, RunningScenarioLab, stretched
+from .running_lab import HEALTHY_S, RunningScenarioLab, stretched
 from .undo_log import UndoLog
 
 MAX_WORKLOAD_S: Final = 2 * 3600.0

@@ -22,17 +22,11 @@ from orchestrator.recording.judged_run import JudgedRun
 from orchestrator.waiting import RealClock, waiting_for
 from runs.clock import Clock, ShownWait
 from runs.recording.visible_faults import is_watched
-from runs.scenario.lab import FindProblems, Injection
+from runs.scenario.lab import SLACK_S, FindProblems, Injection
 
 from .cluster import ClusterUnderTest
 
 HEALTHY_S: Final = 60.0
-SLACK_S: Final = 12.0
-"""Extra time allowed for each expectation on real processes.
-
-Starting Python or killing a container takes time, and much more on a busy machine. The cluster's own timing is verified
-in the simulator.
-"""
 
 
 def _no_request() -> None:

@@ -85,6 +85,7 @@ class Recorder(ABC):
     def __init__(self, clock: Clock, options: RecorderOptions, progress: Callable[[str], None] | None = None) -> None:
         self.clock = clock
         self.timeline = RunTimeline()
+        self.stated_ends_s: dict[int, float] = {}  # when each fault that has a duration ends, by its number
         self._options = options
         self._progress = progress
         self._graceful_ends: dict[str, str] = {}
@@ -179,6 +180,7 @@ class Recorder(ABC):
         absent: tuple[str, ...] = (),
         lun: int | None = None,
         is_earlier: bool = False,
+        lasts_s: float = 0.0,
         age_s: float = 0.0,
     ) -> int:
         """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
@@ -189,6 +191,8 @@ class Recorder(ABC):
             number, kind, text, impact, client, survivable, onset_s, absent, lun, is_earlier, at_s=at_s
         )
         self.history.add(began)
+        if lasts_s:
+            self.stated_ends_s[number] = at_s + lasts_s
         return number
 
     def end_fault(self, number: int, no_effect: str = "", *, age_s: float = 0.0) -> None:

@@ -7,13 +7,14 @@ from dataclasses import dataclass
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import ResourceState
+from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.links.names import describe_effect, describe_links
 from model.links.table import LinkRule
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
 from model.scenario.link_changes import fault_of
 from model.status.cluster_view import ClusterView
+from model.values import replace
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, RunTimeline
 
 from .groups import FollowedGroup
@@ -33,6 +34,8 @@ class VisibleFault:
     since_us: int | None = None
     """The wall time at which the fault began, if that is known to be earlier than its discovery."""
     lun: int | None = None
+    lasts_s: float = 0.0
+    """The fault's own duration, on the lab's clock. 0 is until its repair."""
 
     @staticmethod
     def of(cluster: ClusterDefinition, step: Action, text: str = "") -> VisibleFault:
@@ -57,7 +60,8 @@ def nested_node_fault(fault: VisibleFault, since_us: int | None = None) -> Visib
 def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     """Return the fault for an entry in the lab's table of link faults."""
     text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
-    return VisibleFault.of(cluster, fault_of(cluster, rule), text)
+    lasts_us = 0 if rule.impairment is None else rule.impairment.lasts_us
+    return replace(VisibleFault.of(cluster, fault_of(cluster, rule), text), lasts_s=lasts_us / US_PER_S)
 
 
 def broken_vm(group: FollowedGroup) -> VisibleFault:

@@ -37,6 +37,8 @@ async def end_steps(
     criteria = recorder.timeline.began.criteria
     has_new_fault = any(fault.began.at_s >= runner.expected_until_s for fault in recorder.timeline.faults.values())
     if criteria is not None or has_new_fault:
+        await _until_stated_ends(recorder)
+        await watch()
         await _until_failed_over(recorder)
     repaired_s = clock.now_s()
     max_recovery_s = None if criteria is None else criteria.max_recovery_s
@@ -54,8 +56,7 @@ async def _until_failed_over(recorder: Recorder) -> None:
     """Wait for the failovers that are owed, because the repair would hide one that does not happen."""
     began_s = recorder.clock.now_s()
     await recorder.poll()
-    active = (fault.began for fault in recorder.timeline.active_faults())
-    in_force = [fault for fault in active if not fault.is_earlier and fault.kind not in _NOT_REPAIRED]
+    in_force = _own_faults(recorder)
     await _until_noticed(recorder, in_force)
     await recorder.until_failed_over()
     waited_s = recorder.clock.now_s() - began_s
@@ -65,6 +66,23 @@ async def _until_failed_over(recorder: Recorder) -> None:
             f"no step has repaired these faults: {names}. The repair waited {format_seconds(round(waited_s, 1))} for "
             "their effects and any failover; to repair them sooner, add a `repair` step"
         )
+
+
+def _own_faults(recorder: Recorder) -> list[FaultBegan]:
+    """Return the faults of this run that the last repair would end."""
+    active = (fault.began for fault in recorder.timeline.active_faults())
+    return [fault for fault in active if not fault.is_earlier and fault.kind not in _NOT_REPAIRED]
+
+
+async def _until_stated_ends(recorder: Recorder) -> None:
+    """Wait until each fault that has a duration has lasted that long. One that repeats is waited for once."""
+    clock = recorder.clock
+    for fault in _own_faults(recorder):
+        remaining_s = recorder.stated_ends_s.get(fault.fault, 0.0) - clock.now_s()
+        if remaining_s > 0:
+            remaining = format_seconds(round(remaining_s, 1))
+            recorder.say(f"  waiting {remaining} for the end of {fault.text}; a `repair` step would end it sooner")
+            await clock.sleep(remaining_s)
 
 
 async def _until_noticed(recorder: Recorder, faults: Sequence[FaultBegan]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault
@@ -15,6 +15,13 @@ from model.status.health import LabState
 from runs.clock import Clock, ShownWait
 
 FindProblems: TypeAlias = Callable[[LabState], list[str]]
+
+SLACK_S: Final = 12.0
+"""Extra time allowed for each expectation on real processes.
+
+Starting Python or killing a container takes time, and much more on a busy machine. The cluster's own timing is verified
+in the simulator.
+"""
 
 
 @dataclass(frozen=True, slots=True)

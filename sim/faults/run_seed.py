@@ -30,7 +30,7 @@ from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.checkers.space import SpaceChecker
 from sim.checkers.volume_access import VolumeAccessChecker
-from sim.history.comparison import disagreement, judge_seed, seed_recorder
+from sim.history.comparison import disagreement, seed_recorder, seed_verdict
 from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
@@ -65,7 +65,7 @@ class SeedVerdict:
     def compare_with(self, recorder: SimulatedRecorder) -> None:
         """Judge the history of a seed that the checkers have passed. The seed fails if the verdict disagrees."""
         if self.ok:
-            self.run_verdict = judge_seed(recorder)
+            self.run_verdict = seed_verdict(recorder)
             self.broken = disagreement(self.run_verdict)
             self.ok = not self.broken
 

@@ -28,7 +28,7 @@ def seed_recorder(worlds: Sequence[CheckedWorld], seed: int) -> SimulatedRecorde
     return recorder
 
 
-def judge_seed(recorder: SimulatedRecorder) -> RunVerdict:
+def seed_verdict(recorder: SimulatedRecorder) -> RunVerdict:
     """End a seed's history, and return the verdict on it. No virtual time passes."""
     run_in_virtual_time(recorder.finish())
     return run_in_virtual_time(recorder.verdict())

@@ -149,7 +149,13 @@ class SimulatedRecorder(Recorder):
             if text not in self._in_force:
                 longest_s = max(onset_s(cluster.world.definition) for cluster in self.clusters)
                 number = self.begin_fault(
-                    fault.kind, text, fault.impact, client=fault.client, onset_s=longest_s, lun=fault.lun
+                    fault.kind,
+                    text,
+                    fault.impact,
+                    client=fault.client,
+                    onset_s=longest_s,
+                    lun=fault.lun,
+                    lasts_s=fault.lasts_s,
                 )
                 self._in_force[text] = number
 

@@ -60,10 +60,13 @@ class SimulatedCluster:
         readable = (fact for fact in facts if not fact.hidden and world.machines[fact.node].alive)
         events = ((fact.at, fact.kind.event_id) for fact in readable)
         seen = with_events(self._observe_nodes(expect), world.now, events)
-        if expect is None or not (expect.served or expect.unserved):
+        if expect is None:
             return seen
-        state = checked_state(self.world, self._run_until)
-        return with_clients(seen, state)
+        if expect.served or expect.unserved:
+            # One check decides both conditions, as in a running lab. A second would queue behind the next write.
+            state = checked_state(self.world, self._run_until)
+            return replace(with_clients(seen, state), problems=tuple(found.text for found in health.problems(state)))
+        return replace(seen, problems=tuple(self.problems())) if expect.healthy else seen
 
     def _observe_nodes(self, expect: Expectation | None) -> Observation:
         """Ask other nodes than the leader only if `expect` requires it."""
@@ -118,7 +121,10 @@ class OneCluster:
 
     def problems(self) -> list[str]:
         """Return the lab's health problems. If there are none, return any problems found by the liveness checker."""
-        return self.hosts.problems() or self.hosts.world.checker.problems()
+        return self.hosts.problems() or self.liveness_problems()
+
+    def liveness_problems(self) -> list[str]:
+        return self.hosts.world.checker.problems()
 
     def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
@@ -180,7 +186,10 @@ class TwoClusters:
 
     def problems(self) -> list[str]:
         """Return both clusters' health problems. If there are none, return any found by the liveness checker."""
-        return self.hosts.problems() + self.nested.problems() or self._lab.problems()
+        return self.hosts.problems() + self.nested.problems() or self.liveness_problems()
+
+    def liveness_problems(self) -> list[str]:
+        return self._lab.problems()
 
     def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""

@@ -9,6 +9,7 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
+from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action
 from model.scenario.faults import Fault, RepairAll, StartProcess, ThawProcess
@@ -31,6 +32,11 @@ OPERATION_TIMEOUT_S: Final = 600
 """How long a step waits for a stop or a step with `retry` to finish."""
 MAX_INTERVAL_S: Final = 3600
 """A disk that fills with writes this rare is simply too small."""
+
+
+def scaled_scenario(scenario: Scenario, scale: float) -> Scenario:
+    """Return a scenario with the timing that it has in a running lab at this time scale."""
+    return replace(scenario, lab=at_time_scale(scenario.lab, scale), requests_every_s=scenario.requests_every_s * scale)
 
 
 class SimulatedScenarioLab:
@@ -143,9 +149,9 @@ class SimulatedScenarioLab:
 
     async def observe(self, expect: Expectation | None = None) -> Observation:
         seen = self.world.observe(expect)
-        if expect is None or not expect.healthy:
+        if expect is None or not expect.healthy or seen.problems:
             return seen
-        return replace(seen, problems=tuple(self.world.problems()))
+        return replace(seen, problems=tuple(self.world.liveness_problems()))
 
     async def slack_s(self, expect: Expectation) -> float:
         return self._slack_s

@@ -23,8 +23,11 @@ from runs.recording.groups import ClientChoice
 from runs.recording.limits import REQUEST_S
 from runs.recording.recorder import RecorderOptions
 from runs.scenario.ending import end_steps
+from runs.scenario.lab import SLACK_S
 from runs.scenario.replay import criteria_for
 from runs.scenario.runner import ScenarioRunner
+from runs.verdict.availability import DOWNTIME, RECOVERS
+from runs.verdict.check import FAILED
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import StepsEnded
 from sim.checkers.lab_state import cluster_view
@@ -33,7 +36,7 @@ from sim.history.recorder import SimulatedRecorder
 from sim.world.interface import InvariantViolation
 
 from .cluster import HEALTHY_WITHIN_S
-from .lab import SimulatedScenarioLab
+from .lab import SimulatedScenarioLab, scaled_scenario
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +69,42 @@ def require_simulated(*scenarios: Scenario) -> None:
 def run(scenario: Scenario, seed: int = 1, *, with_verdict: bool = False) -> SimulationResult:
     """Run a scenario in the simulator. The scenario's own seed, if it has one, overrides `seed`.
 
-    If the clients fill a disk, the scenario is run again with rarer writes.
+    If the clients fill a disk, the scenario is run again with rarer writes. If it has limits in real seconds, it is
+    also run at the timing at which they apply.
     """
+    result = _run_with_room(scenario, seed, with_verdict=with_verdict)
+    if result.verdict is None or result.verdict.problems:
+        return result
+    return replace(result, verdict=_with_limits_at_their_timing(scenario, seed, result.verdict))
+
+
+def _limits_time_scale(scenario: Scenario) -> float | None:
+    """Return the timing at which a scenario's limits apply, if it has any and is simulated at another timing."""
+    stated = scenario.criteria
+    if stated is None or not (stated.max_downtime_s or stated.max_recovery_s):
+        return None
+    time_scale = stated.time_scale or LAB_TIME_SCALE
+    return None if time_scale == scenario.lab.properties.time_scale else time_scale
+
+
+def _with_limits_at_their_timing(scenario: Scenario, seed: int, passed: RunVerdict) -> RunVerdict:
+    """Fail the limits that are exceeded at their own timing, where delays such as a login to the array weigh more."""
+    time_scale = _limits_time_scale(scenario)
+    if time_scale is None:
+        return passed
+    scaled = _run_with_room(scaled_scenario(scenario, time_scale), seed, with_verdict=True, slack_s=SLACK_S).verdict
+    assert scaled is not None, "it was asked for"
+    exceeded = {}
+    for check in scaled.problems:
+        if check.name in (DOWNTIME, RECOVERS) and check.outcome is FAILED:
+            exceeded[check.name] = replace(check, text=f"at a time scale of {time_scale:g}, {check.text}")
+    return replace(passed, checks=tuple(exceeded.get(check.name, check) for check in passed.checks))
+
+
+def _run_with_room(scenario: Scenario, seed: int, *, with_verdict: bool, slack_s: float = 0.0) -> SimulationResult:
     played = scenario
     while True:
-        lab = SimulatedScenarioLab(played, seed if scenario.seed is None else scenario.seed)
+        lab = SimulatedScenarioLab(played, seed if scenario.seed is None else scenario.seed, slack_s)
         notes = []
         if played is not scenario:
             notes.append(f"each client wrote only every {played.requests_every_s:g} s, so that its VM's disk had room")
@@ -112,9 +146,8 @@ def _play(
     if lab.spared_processes and not problem and not scenario.timed:  # a campaign's history repeats what happened
         names = listed(lab.spared_processes)
         lab.recorder.error(f"the fault of {names} has not happened; lower its `at_effect`, or wait longer after it")
-    return replace(
-        result, verdict=run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
-    )
+    verdict = run_in_virtual_time(_conclude(scenario, runner, lab.recorder, problem, is_intact=is_intact))
+    return replace(result, virtual_s=lab.now_s(), verdict=verdict)
 
 
 def _request_s(scenario: Scenario) -> float:
@@ -138,10 +171,11 @@ async def _conclude(
 ) -> RunVerdict:
     """Return the verdict. A world that has violated an invariant is not `is_intact`, and runs no further."""
     steps = len(scenario.steps)
-    if (stated := scenario.criteria) is not None and (stated.max_downtime_s or stated.max_recovery_s):
-        time_scale = stated.time_scale or LAB_TIME_SCALE
-        if time_scale != scenario.lab.properties.time_scale:
-            recorder.note(f"the limits apply at a time scale of {time_scale:g}, and were converted to virtual seconds")
+    if (time_scale := _limits_time_scale(scenario)) is not None:
+        recorder.note(
+            f"the limits apply at a time scale of {time_scale:g}, and were converted to virtual seconds. They do not "
+            "cover the time that real processes need to start and work; `hvc run` measures that"
+        )
     try:
         if not await end_steps(runner, recorder, steps, problem, watch=recorder.poll):
             await recorder.until_served(recorder.default_limit_s(HEALTHY_WITHIN_S))

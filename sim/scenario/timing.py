@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
-from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action, describe_action
 from model.scenario.faults import DegradeLinks, Fault
@@ -27,7 +26,7 @@ from runs.verdict.check import FAILED, INCONCLUSIVE, CheckResult
 from runs.verdict.conduct import EXPECTED
 from sim.world.interface import InvariantViolation
 
-from .lab import SimulatedScenarioLab
+from .lab import SimulatedScenarioLab, scaled_scenario
 
 _NOT_PLAYED: Final = "the simulator has not reached it"
 _SEEDS_PER_NODE: Final = 8
@@ -58,7 +57,7 @@ def _compared_result(scenario: Scenario, doubtful: Sequence[int], real: RealStep
     as_written = _problems(scenario, real.first_leader, slack_s=0.0)
     if not real.failed and not any(as_written[number] for number in doubtful):
         return None
-    as_played = _problems(_at_time_scale(scenario, real.time_scale), real.first_leader, real.slack_s)
+    as_played = _problems(scaled_scenario(scenario, real.time_scale), real.first_leader, real.slack_s)
     for number in doubtful:
         if number == real.failed:
             return _stall_too_short(number, real) if as_played[number] and not as_written[number] else None
@@ -125,10 +124,6 @@ def _as_performed(steps: Sequence[ScenarioStep], performed: Sequence[Action]) ->
 def _simulated(step: ScenarioStep) -> ScenarioStep:
     """Return a step without a fault that only a running lab has."""
     return replace(step, action=None) if isinstance(step.action, Fault) and step.action.not_simulated else step
-
-
-def _at_time_scale(scenario: Scenario, scale: float) -> Scenario:
-    return replace(scenario, lab=at_time_scale(scenario.lab, scale), requests_every_s=scenario.requests_every_s * scale)
 
 
 def _problems(scenario: Scenario, leader: str, slack_s: float) -> dict[int, str]:

@@ -26,7 +26,7 @@ from sim.checkers.stored_disk import CURRENT, StoredDisk
 from sim.explore.shrink import History
 from sim.faults.run_seed import FaultPlayer
 from sim.faults.schedule import ScheduledAction
-from sim.history.comparison import judge_seed, seed_recorder
+from sim.history.comparison import seed_recorder, seed_verdict
 from sim.world.interface import InvariantViolation, MediumChange, NodeProcess, VmInstance, Watcher
 from sim.world.world import World
 from tests.mutants.patching import Mutant, applied
@@ -173,7 +173,7 @@ def run_unchecked(history: History, mutant: Mutant | None) -> Harm:
             follow_up = [replace(fault, at_us=world.now + fault.at_us) for fault in FOLLOW_UP]
             _play(FaultPlayer(world, follow_up, recorder), follow_up[-1].at_us + RECOVERY_US // 2)
     # A mutant of the code that reads a journal must not change what is found on the disks.
-    return Harm(world.harm.lost_writes(), world.harm.second_writers, judge_seed(recorder))
+    return Harm(world.harm.lost_writes(), world.harm.second_writers, seed_verdict(recorder))
 
 
 def _play(player: FaultPlayer, end_us: int) -> None:

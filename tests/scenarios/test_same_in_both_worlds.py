@@ -12,8 +12,7 @@ from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
 from model.scenario.faults import FreezeProcess
-from orchestrator.scenario.running_lab import SLACK_S
-from runs.scenario.lab import RealSteps
+from runs.scenario.lab import SLACK_S, RealSteps
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.conduct import EXPECTED
@@ -693,6 +692,48 @@ def test_last_fault_lasts_long_enough_for_a_client_to_notice(fault: str) -> None
         step = [{{ {fault} }}]
     """)
     assert (DOWNTIME, FAILED) in [(check.name, check.outcome) for check in verdict.problems]
+
+
+@pytest.mark.parametrize(
+    ("timing", "then", "problems"),
+    [
+        ('duration = "90s"', "", [DOWNTIME]),
+        ('duration = "90s", every = "200s"', "", [DOWNTIME]),
+        ('duration = "90s"', '{ do = "repair" }', []),
+        ('duration = "90s"', '{ do = "heal", target = "all" }', []),
+    ],
+)
+def test_last_repair_does_not_cut_a_duration_short(timing: str, then: str, problems: list[str]) -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_downtime_s = 8 }}
+        lab = {{ nodes = 3, vms = 1 }}
+        step = [{{ do = "degrade", links = ["array"], delay = "100s", {timing}, wait_s = 2 }}, {then}]
+    """)
+    assert [check.name for check in verdict.problems] == problems
+
+
+@pytest.mark.parametrize(("time_scale", "limit_s", "problems"), [(0.1, 2.4, [DOWNTIME]), (0.1, 4, []), (1, 24, [])])
+def test_limit_covers_the_delays_that_the_time_scale_does_not_shorten(
+    time_scale: float, limit_s: float, problems: list[str]
+) -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_downtime_s = {limit_s}, time_scale = {time_scale} }}
+        lab = {{ nodes = 3, vms = 1, owners = [1] }}
+        step = [{{ do = "cut", target = "HyperV-1", links = "array", wait_s = 90 }}]
+    """)
+    assert [check.name for check in verdict.problems] == problems
+
+
+@pytest.mark.parametrize("conditions", ['served = "all"', "healthy = true", 'served = "all", healthy = true'])
+def test_conditions_that_hold_alone_on_slow_storage_hold_together(conditions: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 2, owners = [1, 2] }}
+        step = [
+            {{ do = "degrade", links = ["array"], delay = "500ms" }},
+            {{ expect = {{ within_s = 30, hold = true, {conditions} }} }},
+        ]
+    """)
+    assert verdict.problems == []
 
 
 def test_isolated_host_stays_so_for_the_resiliency_period() -> None:

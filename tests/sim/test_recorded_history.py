@@ -19,7 +19,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan, disk_plan, random_plan
 from sim.faults.run_seed import FaultPlayer, run_history, run_seed
 from sim.faults.schedule import ScheduledAction
-from sim.history.comparison import judge_seed, seed_recorder
+from sim.history.comparison import seed_recorder, seed_verdict
 from sim.history.recorder import SimulatedRecorder
 from sim.nested.labs import random_nested
 from sim.nested.run_seed import run_nested
@@ -50,7 +50,7 @@ def outcomes(verdict: RunVerdict) -> dict[str, object]:
 )
 def test_failover_passes_every_check_and_has_a_gap(actions: dict[int, Action]) -> None:
     _, recorder = recorded(actions)
-    verdict = judge_seed(recorder)
+    verdict = seed_verdict(recorder)
     assert verdict.outcome is PASSED, verdict.problems
     assert [failover.client for failover in verdict.timeline.failovers()] == ["D1"]
     assert [client for client, _ in verdict.timeline.gaps()] == ["D1"]
@@ -58,8 +58,8 @@ def test_failover_passes_every_check_and_has_a_gap(actions: dict[int, Action]) -
 
 def test_history_does_not_depend_on_the_real_clock() -> None:
     first, second = (recorded(FAILOVER, seconds=30)[1] for _ in range(2))
-    judge_seed(first)
-    judge_seed(second)
+    seed_verdict(first)
+    seed_verdict(second)
     assert list(first.history) == list(second.history)
 
 
@@ -69,7 +69,7 @@ def test_write_that_is_missing_from_the_disk_is_lost() -> None:
     (tree,) = vm.core.trees
     last = recorder.timeline.clients["D1"].sequence
     world.array.media[tree.lun].write(tree.base.data + lba_of(last), bytes(BLOCK_BYTES))
-    verdict = judge_seed(recorder)
+    verdict = seed_verdict(recorder)
     assert outcomes(verdict)[NO_LOSS] is FAILED
     assert verdict.read_backs["D1"].first_lost == last
 
@@ -79,7 +79,7 @@ def test_restore_discards_only_the_writes_after_its_checkpoint(stop: dict[int, A
     _, recorder = recorded(
         {20: Submit(op.TakeCheckpoint("D1", "A")), **stop, 30: Submit(op.RestoreCheckpoint("D1", "A"))}
     )
-    assert judge_seed(recorder).read_backs["D1"].problems == ()
+    assert seed_verdict(recorder).read_backs["D1"].problems == ()
     (discarded,) = (record for record in recorder.history if isinstance(record, rec.WritesDiscarded))
     requests = (record for record in recorder.history if isinstance(record, rec.RequestEnded))
     assert discarded.after == max(one.sequence for one in requests if one.client == "D1" and one.at_s < 20)
@@ -87,7 +87,7 @@ def test_restore_discards_only_the_writes_after_its_checkpoint(stop: dict[int, A
 
 def test_removed_vm_is_read_back_before_its_disk_is_erased() -> None:
     _, recorder = recorded({20: Submit(op.RemoveVm("D1", force=True))}, seconds=40)
-    verdict = judge_seed(recorder)
+    verdict = seed_verdict(recorder)
     assert verdict.timeline.removed == {"D1"}
     assert verdict.read_backs["D1"].acknowledged > 0
     assert {outcomes(verdict)[name] for name in (NO_LOSS, ONE_WRITER)} == {PASSED}
@@ -101,7 +101,7 @@ def test_removed_vm_that_still_runs_does_not_serve_the_client_of_a_new_vm_with_i
         35: HealLinks("HyperV-2"),
     }
     _, recorder = recorded(actions, seconds=50)
-    verdict = judge_seed(recorder)
+    verdict = seed_verdict(recorder)
     assert outcomes(verdict)[NO_LOSS] is not FAILED
     assert verdict.read_backs["D2 (2)"].acknowledged > 0
 

@@ -23,7 +23,8 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.scenario.cluster import ClusterUnderTest
-from orchestrator.scenario.running_lab import HEALTHY_S, SLACK_S
+from orchestrator.scenario.running_lab import HEALTHY_S
+from runs.scenario.lab import SLACK_S
 
 from .compare import Observed, allowed, disagreement, followers
 
