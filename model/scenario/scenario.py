@@ -26,6 +26,7 @@ OK: Final = "ok"
 ANY_REPLY: Final = ("any",)
 """As a step's `reply`, this accepts every result. It is meant for generated scenarios."""
 NO_WITNESS: Final = "none"
+_SILENT: Final = "did not reply to the status query"
 NO_LEADER: Final = "no node leads"
 """How the result of `unmet` begins if only a leader could tell."""
 _LIVE_MIGRATION: Final = {
@@ -259,6 +260,11 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     )
 
 
+def is_unknown(missing: str) -> bool:
+    """Return True if a result of `unmet` says only that the cluster has given no answer."""
+    return missing.startswith(NO_LEADER) or missing.endswith(_SILENT)
+
+
 def unmet_without_leader(expect: Expectation, seen: Observation, last_met: Observation) -> str:
     """Return what `unmet` does, for only those conditions that the nodes themselves can refute.
 
@@ -274,7 +280,7 @@ def unmet_without_leader(expect: Expectation, seen: Observation, last_met: Obser
 def _missing_evidence(expect: Expectation, seen: Observation, remembered: Observation) -> str:
     is_relative = bool(expect.stayed or expect.moved or expect.restarted)
     if unknown := sorted(seen.silent & _nodes_needed(expect, seen)):
-        return f"{', '.join(unknown)} did not reply to the status query"
+        return f"{', '.join(unknown)} {_SILENT}"
     if (is_relative or expect.online or expect.not_on or expect.node or expect.witness) and not seen.nodes:
         return NO_LEADER
     is_all_compared = ("all",) in (expect.stayed, expect.moved, expect.restarted)

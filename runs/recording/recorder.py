@@ -387,9 +387,11 @@ class Recorder(ABC):
     def _note_changed_groups(self) -> None:
         """Name the groups that the verdict does not expect to serve, or that it knows by an earlier name."""
         expected = {stats.vm for stats in self.timeline.expected_clients()}
+        has_failed_step = self.timeline.steps is not None and bool(self.timeline.steps.problem)  # it may expect service
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
-                if group.client not in expected and not self.timeline.is_left_offline(group.client):
+                is_stopped = group.client not in expected and not self.timeline.is_left_offline(group.client)
+                if is_stopped and not has_failed_step:
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
                     self.note(f"{group.client} was left offline or paused, so it need not serve at the end{broken}")
                 if group.role.name != group.first_name:

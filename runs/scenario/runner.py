@@ -14,11 +14,21 @@ from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import BreakVm, Fault, KillProcess, RepairAll
 from model.scenario.injection import ROLE_TIMEOUT_S, stop_in
 from model.scenario.replies import NO_REPLY, ExpectedReplies, PollReply, RequestReply
-from model.scenario.scenario import NO_LEADER, OK, Expectation, Observation, ScenarioStep, unmet, unmet_without_leader
+from model.scenario.scenario import (
+    NO_LEADER,
+    OK,
+    Expectation,
+    Observation,
+    ScenarioStep,
+    is_unknown,
+    unmet,
+    unmet_without_leader,
+)
 from model.scenario.targets import ORCHESTRATOR, OTHER_SIDE
 from model.status import health
 from model.storage.location import OrderState
 from model.values import replace
+from runs.clock import ShownWait
 
 from .lab import ScenarioLab
 from .moves import RequestedMoves, may_move
@@ -187,21 +197,27 @@ class ScenarioRunner:
         with self._lab.waiting_for(f"the expectation of step {number}") as wait:
             if expect.hold:
                 return await self._first_violation(expect, end_us)
-            # If it is true at first, the steps may not have taken effect yet.
+            return await self._until_met(expect, number, end_us, slack_us, wait)
+
+    async def _until_met(self, expect: Expectation, number: int, end_us: int, slack_us: int, wait: ShownWait) -> str:
+        """Return what is missing at the deadline. What was never false is watched for as long as it may change."""
+        was_false = is_late = False
+        unknown_us = -math.inf
+        while True:
             seen = await self._observe(expect)
-            while not (missing := unmet(expect, seen, self._remembered)):
-                expect = self._still_uncertain(expect, seen)
-                if expect == Expectation(expect.within_s) or not await self._next_poll(end_us):
-                    return ""
-                seen = await self._observe(expect)
-            # From now on, a good observation shows a change.
-            is_late = False
-            while missing:
+            if missing := unmet(expect, seen, self._remembered):
+                if is_unknown(missing):
+                    unknown_us = self._now_us()
+                else:
+                    was_false = True
                 wait.reason = missing
                 is_late = self._now_us() >= end_us
                 if not await self._next_poll(end_us + slack_us):
                     return missing
-                missing = unmet(expect, await self._observe(expect), self._remembered)
+                continue
+            expect = self._still_uncertain(expect, seen, unknown_us)
+            if was_false or expect == Expectation(expect.within_s) or not await self._next_poll(end_us):
+                break
         if is_late:
             self.late_steps.append(number)
         return ""
@@ -236,13 +252,16 @@ class ScenarioRunner:
         await self._sleep_until(min(end_us, self._now_us() + round(self._lab.poll_s * US_PER_S)))
         return True
 
-    def _still_uncertain(self, expect: Expectation, seen: Observation) -> Expectation:
-        """Return the conditions of a true expectation that a recent step may yet make false."""
+    def _still_uncertain(self, expect: Expectation, seen: Observation, unknown_us: float) -> Expectation:
+        """Return the conditions of a true expectation that a recent step may yet make false.
+
+        `unknown_us` is when the cluster last had no answer. A new leader has not yet noticed the earlier faults.
+        """
         if expect.migration or expect.storage_migration:  # the next step is meant to interrupt it
             return Expectation(expect.within_s)
         since_us = self._now_us() - self._duration_us(expect.within_s)
         has_open_request = bool(seen.unanswered)
-        may_still_show = self._last_fault_us > max(since_us, self._now_us() - seen.loss_shows_us)
+        may_still_show = max(self._last_fault_us, unknown_us) > max(since_us, self._now_us() - seen.loss_shows_us)
         return expect.at_risk(
             of_loss=has_open_request or may_still_show,
             of_return=has_open_request or self._last_repair_us > max(since_us, self._last_fault_us),

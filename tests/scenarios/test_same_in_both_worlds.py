@@ -736,6 +736,18 @@ def test_conditions_that_hold_alone_on_slow_storage_hold_together(conditions: st
     assert verdict.problems == []
 
 
+@pytest.mark.parametrize("condition", ['stayed = "D1"', 'node = "HyperV-1", state = "UP"'])
+@pytest.mark.parametrize("wait_s", [0, 200])
+def test_new_leader_does_not_meet_an_expectation_with_its_old_records(condition: str, wait_s: int) -> None:
+    steps = f"""
+        {{ remember = true, do = "kill", target = "HyperV-1" }},
+        {{ do = "kill", target = "HyperV-3", wait_s = {wait_s} }},
+        {{ do = "start", target = "HyperV-3", expect = {{ within_s = 30, {condition} }} }},
+    """
+    for seed in range(1, 7):
+        assert run(scenario(steps), seed).problem.startswith("step 3 was not seen")
+
+
 def test_isolated_host_stays_so_for_the_resiliency_period() -> None:
     verdict = simulated("""
         lab = { nodes = 3, vms = 1, profile = "ws2019", vm.D1 = { possible = [1] } }
