@@ -232,6 +232,8 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")
     is_running = not stats.error and stats in timeline.expected_clients()
     remedy = "make sure that its disk has room" if is_running else "see `hvc why`"
+    if timeline.steps is not None and timeline.steps.problem:
+        remedy = "the failed step has ended the run before the repair"
     if stats.first_s is None or stats.last_write_s is None:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} acknowledged no write", remedy)
     # A VM that is added later has missed some faults anyway, and the next step may come before its first write.

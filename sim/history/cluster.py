@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from model.cluster.definition import VirtualDisk
 from model.cluster.vocabulary import MAX_LUNS, US_PER_S, LunId
+from model.history.facts import FactKind
 from model.history.invariants import TAKES, WRITES, ArrayLayout, ExecutedCommand, array_layout
 from model.history.recorded import as_recorded
 from model.status.health import LabState
@@ -45,6 +46,7 @@ class RecordedWorld(RecordedCluster, WorldListener):
         self._commands: list[ExecutedCommand] = []
         self._rejected = 0
         self._restores: set[tuple[str, int]] = set()
+        self._facts_before_removal: dict[str, int] = {}  # by client
         self.layout = self._with_own_luns(array_layout(world.definition))
         world.listener = self
 
@@ -141,7 +143,6 @@ class RecordedWorld(RecordedCluster, WorldListener):
         if group.kind is not rec.ClientKind.WRITER:
             return
         now_s = self._clock.now_s()
-        self._history.add(rec.ReadBackBegan(group.client, at_s=now_s))
         ended = rec.ReadBackEnded(group.client, at_s=now_s)
         values = []
         try:
@@ -150,8 +151,22 @@ class RecordedWorld(RecordedCluster, WorldListener):
                 values.append(stored_value(record, written))
         except JournalDamaged as error:
             ended = rec.ReadBackEnded(group.client, str(error), damaged=True, at_s=now_s)
+        if not values and self._was_removed_since_read(group):
+            return
+        self._history.add(rec.ReadBackBegan(group.client, at_s=now_s))
         self._history.add(rec.ValuesRead(group.client, tuple(values), at_s=now_s))
         self._history.add(ended)
+
+    def read_back_before_removal(self, group: FollowedGroup) -> None:
+        """Read a disk now, because a partition with forced quorum may erase it before the newest database says so."""
+        self.read_back(group)
+        self._facts_before_removal[group.client] = len(self.world.facts)
+
+    def _was_removed_since_read(self, group: FollowedGroup) -> bool:
+        """Return True if a node has carried out the request to remove a VM."""
+        facts = self.world.facts
+        later = facts[self._facts_before_removal.get(group.client, len(facts)) :]
+        return any(fact.kind is FactKind.GROUP_REMOVED and fact.get("group") == group.role.name for fact in later)
 
     def _known_tree(self, disk: VirtualDisk) -> LayerTree:
         """Return where the newest database has a disk."""

@@ -171,10 +171,14 @@ class SimulatedRecorder(Recorder):
         self._array.follow([cluster.layout for cluster in self.clusters])
 
     async def read_back_before_stop(self, stop: GroupStop) -> None:
-        """Only record the intention. A disk is read when its VM is removed, or else at the end of the run."""
+        """Record the intention. A disk is read before and when its VM is removed, or else at the end of the run."""
         self._poll()  # the group may just have started
-        if (group := self.group(stop.group)) is not None:
-            self.history.add(rec.StopPlanned(group.client, stop.removes, at_s=self.clock.now_s()))
+        for cluster in self.clusters:
+            if (group := cluster.clients.named(stop.group)) is not None:
+                self.history.add(rec.StopPlanned(group.client, stop.removes, at_s=self.clock.now_s()))
+                if stop.removes:
+                    cluster.read_back_before_removal(group)
+                return
 
     async def explain(self, client: str) -> None:
         for cluster in self.clusters:

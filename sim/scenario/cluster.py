@@ -69,7 +69,7 @@ class SimulatedCluster:
         return replace(seen, problems=tuple(self.problems())) if expect.healthy else seen
 
     def _observe_nodes(self, expect: Expectation | None) -> Observation:
-        """Ask other nodes than the leader only if `expect` requires it."""
+        """Ask other nodes than the leader only if it has no answer, or `expect` requires it."""
         leader, world = self.injector.leader(), self.world
         running: dict[str, list[str]] = {}
         for machine in world.machines.values():
@@ -81,12 +81,10 @@ class SimulatedCluster:
         names = {initiator_name(m.name): m.name for m in world.machines.values()}
         seen = {names[name]: at_us for name, at_us in world.checker.refused_at_us.items() if name in names}
         where = {name: tuple(nodes) for name, nodes in running.items()}
-        if leader is None:
-            return Observation(running=where, refused_at_us=seen)
-        if expect is not None and (expect.migration or expect.storage_migration or expect.witness):
+        cluster = ClusterView(world.definition, {leader.node: view_of(leader.core, leader.clock())} if leader else {})
+        needs_all = expect is not None and (expect.migration or expect.storage_migration or expect.witness)
+        if needs_all or not cluster.quorum:  # as in a running lab, the followers answer until they miss their leader
             cluster = cluster_view(world)
-        else:
-            cluster = ClusterView(world.definition, {leader.node: view_of(leader.core, leader.clock())})
         facts = world.facts if expect is not None and expect.migration else ()
         online = (fact for fact in facts if fact.kind is FactKind.VM_ONLINE)
         starts = {(str(f.get("group")), int(f.get("fencing_token") or 0)): f.code for f in online}

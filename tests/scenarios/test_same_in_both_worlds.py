@@ -82,6 +82,10 @@ STEPS = {
         { remember = true, do = "kill", target = "HyperV-3" },
         { expect = { within_s = 20, hold = true, stayed = "all", online = "all" } },
     """,
+    "followers answer until they miss their leader": """
+        { do = "move", vm = "D1", to = "leader", retry = true, reply = "any", wait_s = 5 },
+        { remember = true, do = "kill", target = "leader", expect = { within_s = 2, hold = true, stayed = "D1" } },
+    """,
     "VM stays paused": """
         { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
     """,
@@ -903,8 +907,11 @@ def test_timing_is_checked_on_the_node_that_a_role_has_meant(leader: str, outcom
 
 @pytest.mark.parametrize(("leader", "outcome"), [("HyperV-2", None), ("HyperV-3", FAILED)])
 def test_timing_is_checked_with_the_leader_of_the_real_lab(leader: str, outcome: JunitOutcome | None) -> None:
-    steps = '{ do = "kill", target = "HyperV-3", expect = { within_s = 3, online = "D1" } }'
-    corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late=[1], first_leader=leader))
+    steps = """
+        { do = "kill", target = "HyperV-3" },
+        { do = "break_vm", target = "D1", expect = { within_s = 6, restarted = "D1" } },
+    """
+    corrected = corrected_result(scenario(steps), RealSteps(0.1, SLACK_S, late=[2], first_leader=leader))
     assert (corrected and corrected.outcome) == outcome
 
 
@@ -1004,8 +1011,10 @@ def test_scenario_damages_a_vm_of_a_running_lab_only_if_that_has_a_checkpoint(tm
 @pytest.mark.parametrize("target", ["HyperV-1", "all"])
 @pytest.mark.parametrize("condition", ['stayed = "all"', 'online = "all"', 'online = "D1"'])
 def test_loss_during_an_election_violates_what_must_hold(target: str, condition: str) -> None:
+    seconds = 11 if (target, condition) == ("HyperV-1", 'stayed = "all"') else 1  # the others must miss the leader
+    expect = f"{{ within_s = {seconds}, hold = true, {condition} }}"
     steps = f"""
         {{ do = "move", vm = "Cluster Group", to = "HyperV-1", retry = true, reply = "any", wait_s = 10 }},
-        {{ remember = true, do = "kill", target = "{target}", expect = {{ within_s = 1, hold = true, {condition} }} }},
+        {{ remember = true, do = "kill", target = "{target}", expect = {expect} }},
     """
     assert run(scenario(steps)).problem.startswith("step 2 did not hold")

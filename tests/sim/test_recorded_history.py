@@ -93,6 +93,15 @@ def test_removed_vm_is_read_back_before_its_disk_is_erased() -> None:
     assert {outcomes(verdict)[name] for name in (NO_LOSS, ONE_WRITER)} == {PASSED}
 
 
+def test_vm_that_the_losing_forced_partition_removes_is_read_back_before_its_disk_is_erased() -> None:
+    seed = 4500391  # three partitions have forced quorum, and one that loses removes New1
+    verdict = run_seed(random_plan(seed, Plan(minutes=1)), seed, with_verdict=True)
+    assert verdict.broken == ""
+    assert verdict.run_verdict is not None
+    assert "New1" in verdict.run_verdict.timeline.removed
+    assert verdict.run_verdict.read_backs["New1"].acknowledged > 0
+
+
 def test_removed_vm_that_still_runs_does_not_serve_the_client_of_a_new_vm_with_its_name() -> None:
     actions: dict[int, Action] = {
         20: CutLinks("HyperV-2", ("peers",)),
