@@ -69,4 +69,5 @@ def merge_observations(hosts: Observation, nested: Observation) -> Observation:
         at_us=hosts.at_us,
         logged_at_us=hosts.logged_at_us,
         loss_shows_us=hosts.loss_shows_us + nested.loss_shows_us,
+        incarnations={**hosts.incarnations, **nested.incarnations},
     )

@@ -24,7 +24,7 @@ from model.storage.location import OrderState
 from model.values import replace
 
 from . import targets
-from .actions import KINDS, Action, ActionKind, Submit, name_of
+from .actions import KINDS, Action, ActionKind, Submit, describe_action, name_of
 from .fault_domains import domains
 from .faults import Fault, KillProcess, NamedLinksFault, TargetedFault
 from .guest_aims import AIMS
@@ -300,7 +300,7 @@ def _read_action(step: Table, kind: ActionKind, names: LabNames, nested: LabName
             return _read_fault(step, kind, names)
         fault = _read_fault(step, kind, nested)
         if not fault.fits_nested_cluster:
-            _refuse_for_nested(step, fault.category)
+            _refuse_for_nested(step, describe_action(fault))
         return fault
     action = _read_operation(step, kind)
     if action is None:
@@ -326,7 +326,7 @@ def _names_nested(step: Table, kind: type[Fault], nested: LabNames) -> bool:
 
 def _refuse_for_nested(step: Table, action: str) -> None:
     operations = ", ".join(map(name_of, NESTED_OPERATIONS))
-    remedy = f"use kill, freeze, thaw, a link fault, a fault of the application or the VM, or {operations}"
+    remedy = f"use kill, freeze, thaw, a fault of a cluster link, the array link or the VM, or {operations}"
     step.error("do", f"`{action}` does not apply to a guest cluster", remedy)
 
 

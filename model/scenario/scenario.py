@@ -149,6 +149,8 @@ class GroupObservation:
     """Tells a group from an earlier one of the same name; see `Role.key`."""
     storage_token: int = field(default=0, compare=False)
     """Tells a storage migration from an earlier one."""
+    began_after_stop: bool = field(default=False, compare=False)
+    """The instance with this fencing token did not take over a running one, as it does in a live migration."""
 
     def __str__(self) -> str:
         return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
@@ -181,6 +183,8 @@ class Observation:
     """When each event id was last logged, on the clock of `at_us`. Empty unless an expectation asks for events."""
     loss_shows_us: float = math.inf
     """How long a fault may take to cost health or service, if the lab's present timing is known."""
+    incarnations: Mapping[str, int] = field(default_factory=dict)
+    """The incarnation of each active member. It changes when the node joins again."""
 
 
 def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], str]) -> Observation:
@@ -191,6 +195,7 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
     """
     groups, running = {}, dict[str, tuple[str, ...]]()
     keys = {role.name: role.key for role in cluster.definition.groups}
+    roles = {role.name for role in cluster.definition.groups if role.resources}
     for group in cluster.groups if cluster.quorum else ():  # without quorum, the last known states may be stale
         migration = ""
         if (own := cluster.on_owner(group)) is not None:
@@ -201,8 +206,10 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
         owner = cluster.node_name(group.owner)
         storage_token = 0 if group.storage_move is None else group.storage_move.token
         key = keys.get(group.name, "")
+        code = online_codes.get((group.name, group.fencing_token))
+        after_stop = group.name in roles or code in (FactCode.BOOTED, FactCode.RESTORED)
         groups[group.name] = GroupObservation(
-            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token
+            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token, after_stop
         )
     for node, view in sorted(cluster.replies.items()):
         for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:
@@ -214,6 +221,7 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
         witness="" if cluster.best is None else witness_label(cluster.best),
         witness_held=cluster.witness_holder is not None,
         loss_shows_us=_loss_shows_us(cluster.definition.timing()),
+        incarnations={node.name: node.incarnation for node in cluster.nodes if cluster.quorum and node.active},
     )
 
 

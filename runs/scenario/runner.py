@@ -30,11 +30,14 @@ from model.storage.location import OrderState
 from model.values import replace
 from runs.clock import ShownWait
 
+from .continuity import Continuity, holds_from_action
 from .lab import ScenarioLab
 from .moves import RequestedMoves, may_move
 
 LAST_REPLIES_S: Final = 600
 """How long a scenario waits for the replies that are missing after its last step, on the lab's clock."""
+_MIGRATIONS: Final = Expectation(0.0, migration="live")
+"""Makes a lab observe how each VM was moved or started."""
 
 
 class ScenarioRunner:
@@ -96,6 +99,7 @@ class ScenarioRunner:
         """Perform one step, and return why it failed or "". Raises Failure as `run_steps` does."""
         if step.remember:
             self._remembered = await self._lab.observe()
+        before = await self._lab.observe() if holds_from_action(step) else Observation()
         if step.action is not None:
             try:
                 await self._act(step.action, step, number)
@@ -107,7 +111,7 @@ class ScenarioRunner:
         expect = step.expect
         if expect is None:
             return ""
-        if missing := await self._unmet_in_time(expect, number):
+        if missing := await self._unmet_in_time(expect, number, before):
             what = "did not hold" if expect.hold else f"was not seen within {expect.within_s:g} s"
             return f"step {number} {what}: {missing}"
         if expect != Expectation(expect.within_s, answered=True):
@@ -148,7 +152,7 @@ class ScenarioRunner:
 
     async def _act(self, action: Action, step: ScenarioStep, number: int) -> None:
         if self._expects_moves and may_move(action):
-            self._moves.add(number, action, await self._lab.observe(Expectation(0.0, migration="live")))
+            self._moves.add(number, action, await self._lab.observe(_MIGRATIONS))
         injection = await self._lab.inject(action)
         reply = injection.reply
         match action:
@@ -188,15 +192,15 @@ class ScenarioRunner:
         if (stop := stop_in(action)) is not None:
             self._stopped_nodes.update(name for name in self._guest_nodes if name.lower() == stop.group.lower())
 
-    async def _unmet_in_time(self, expect: Expectation, number: int) -> str:
-        """Return what is missing at the deadline or, if the expectation must hold, as soon as anything is."""
+    async def _unmet_in_time(self, expect: Expectation, number: int, before: Observation) -> str:
+        """Return what is missing at the deadline or, if the expectation must hold since `before`, at any time."""
         if OTHER_SIDE in expect.off:
             expect = replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *self._other_side))
         end_us = self._now_us() + self._duration_us(expect.within_s)
         slack_us = round(await self._lab.slack_s(expect) * US_PER_S)
         with self._lab.waiting_for(f"the expectation of step {number}") as wait:
             if expect.hold:
-                return await self._first_violation(expect, end_us)
+                return await self._first_violation(expect, end_us, before)
             return await self._until_met(expect, number, end_us, slack_us, wait)
 
     async def _until_met(self, expect: Expectation, number: int, end_us: int, slack_us: int, wait: ShownWait) -> str:
@@ -222,15 +226,20 @@ class ScenarioRunner:
             self.late_steps.append(number)
         return ""
 
-    async def _first_violation(self, expect: Expectation, end_us: int) -> str:
+    async def _first_violation(self, expect: Expectation, end_us: int, before: Observation) -> str:
         """Check an expectation until a time. An election is no violation: the next leader tells what has changed."""
         last_met = Observation()
+        continuity = Continuity(expect)
+        continuity.interruption(before)
         while True:
             seen = await self._observe(expect)
             missing = unmet(expect, seen, self._remembered)
             awaits_leader = missing.startswith(NO_LEADER)
             if violation := unmet_without_leader(expect, seen, last_met) if awaits_leader else missing:
                 return violation
+            detailed = await self._lab.observe(_MIGRATIONS) if continuity.has_new_instance(seen) else seen
+            if interruption := continuity.interruption(detailed):
+                return interruption
             if not awaits_leader:
                 last_met = seen
             election_us = self._duration_us(ROLE_TIMEOUT_S) if awaits_leader else 0

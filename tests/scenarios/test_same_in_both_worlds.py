@@ -11,13 +11,15 @@ import pytest
 from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
+from model.scenario.actions import Action
 from model.scenario.faults import FreezeProcess
-from runs.scenario.lab import SLACK_S, RealSteps
+from runs.scenario.lab import SLACK_S, Injection, RealSteps
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.records import FaultBegan, HistoryRecord
+from sim.scenario.lab import SimulatedScenarioLab
 from sim.scenario.run import run
 from sim.scenario.timing import corrected_result
 from tests.orchestrator.scenario.verdict import assert_passes
@@ -85,6 +87,13 @@ STEPS = {
     "followers answer until they miss their leader": """
         { do = "move", vm = "D1", to = "leader", retry = true, reply = "any", wait_s = 5 },
         { remember = true, do = "kill", target = "leader", expect = { within_s = 2, hold = true, stayed = "D1" } },
+    """,
+    "live migration interrupts no service": """
+        { do = "move", vm = "D1", to = "HyperV-2", expect = { within_s = 20, hold = true, served = "D1" } },
+    """,
+    "storage migration and a finished reset interrupt no service": """
+        { do = "power_vm", vm = "D1", action = "reset", retry = true, expect = { within_s = 30, served = "D1" } },
+        { do = "move_storage", vm = "D1", to = "new", expect = { within_s = 30, hold = true, online = "D1" } },
     """,
     "VM stays paused": """
         { do = "pause_guests", vms = ["D1"], expect = { within_s = 30, unserved = "D1" } },
@@ -750,6 +759,34 @@ def test_new_leader_does_not_meet_an_expectation_with_its_old_records(condition:
     """
     for seed in range(1, 7):
         assert run(scenario(steps), seed).problem.startswith("step 3 was not seen")
+
+
+@pytest.mark.parametrize(
+    ("action", "condition", "reason"),
+    [
+        ('do = "power_vm", vm = "D1", action = "reset"', 'online = "D1"', "D1 has stopped and started again"),
+        ('do = "break_vm", target = "D1"', 'served = "all"', "D1 has stopped and started again"),
+        ('do = "move", vm = "D1", to = "HyperV-2", type = "quick"', "healthy = true", "D1 has stopped and started"),
+        ('do = "break_vm", target = "G1"', 'node = "G1", state = "UP"', "G1 has left the cluster and joined it again"),
+    ],
+)
+def test_restart_before_the_first_observation_violates_what_must_hold(
+    action: str, condition: str, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inject = SimulatedScenarioLab.inject
+
+    async def inject_slowly(lab: SimulatedScenarioLab, action: Action) -> Injection:
+        injection = await inject(lab, action)
+        await lab.sleep(90)
+        return injection
+
+    monkeypatch.setattr(SimulatedScenarioLab, "inject", inject_slowly)
+    text = f"""
+        why = "a test"
+        lab = {{ nodes = 3, vms = 1, guests = 2 }}
+        step = [{{ {action}, expect = {{ within_s = 5, hold = true, {condition} }} }}]
+    """
+    assert reason in run(parse("test", text)).problem
 
 
 def test_isolated_host_stays_so_for_the_resiliency_period() -> None:

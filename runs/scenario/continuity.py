@@ -1,0 +1,49 @@
+"""Finds the interruptions that are over before the next observation, so that they still violate what must hold."""
+
+from __future__ import annotations
+
+from model import operations as op
+from model.scenario.actions import Submit
+from model.scenario.scenario import Expectation, GroupObservation, Observation, ScenarioStep
+from model.scenario.targets import ALL_NODES
+
+
+def holds_from_action(step: ScenarioStep) -> bool:
+    """Return True if a step's expectation must hold from the moment of its action, because nothing is waited for."""
+    if step.action is None or step.expect is None or not step.expect.hold or step.wait_s:
+        return False
+    action = step.action
+    return not (isinstance(action, Submit) and (action.retry or isinstance(action.operation, op.Stop | op.Shutdown)))
+
+
+class Continuity:
+    """Follows the instances of the groups and of the node that must stay up during one expectation."""
+
+    def __init__(self, expect: Expectation) -> None:
+        self._names = {*expect.online, *expect.served}
+        self._follows_all = expect.healthy or ALL_NODES in self._names
+        self._node = expect.node if expect.state in ("UP", "PAUSED") else ""
+        self._groups: dict[str, GroupObservation] = {}  # by key
+        self._incarnation: int | None = None
+
+    def has_new_instance(self, seen: Observation) -> bool:
+        """Return True if `interruption` needs an observation that tells how the groups were started."""
+        groups = self._online(seen).values()
+        return any(self._groups.get(group.key, group).fencing_token != group.fencing_token for group in groups)
+
+    def interruption(self, seen: Observation) -> str:
+        """Note an observation, and return what was interrupted since the previous one, or ""."""
+        for name, group in self._online(seen).items():
+            before = self._groups.get(group.key, group)
+            if group.fencing_token != before.fencing_token and group.began_after_stop:
+                return f"{name} has stopped and started again: it was {before} and is {group}"
+            self._groups[group.key] = group
+        if (incarnation := seen.incarnations.get(self._node)) is not None:
+            if self._incarnation not in (None, incarnation):
+                return f"{self._node} has left the cluster and joined it again"
+            self._incarnation = incarnation
+        return ""
+
+    def _online(self, seen: Observation) -> dict[str, GroupObservation]:
+        followed = seen.groups.keys() if self._follows_all else seen.groups.keys() & self._names
+        return {name: seen.groups[name] for name in sorted(followed) if seen.groups[name].state == "ONLINE"}
