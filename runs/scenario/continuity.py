@@ -1,4 +1,7 @@
-"""Finds the interruptions that are over before the next observation, so that they still violate what must hold."""
+"""Makes what must hold independent of the moments at which a lab is observed.
+
+A restart violates it even between two observations. The handover of a live migration does not, even if it is observed.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from model import operations as op
 from model.scenario.actions import Submit
 from model.scenario.scenario import Expectation, GroupObservation, Observation, ScenarioStep
 from model.scenario.targets import ALL_NODES
+from model.values import replace
 
 
 def holds_from_action(step: ScenarioStep) -> bool:
@@ -14,6 +18,43 @@ def holds_from_action(step: ScenarioStep) -> bool:
         return False
     action = step.action
     return not (isinstance(action, Submit) and (action.retry or isinstance(action.operation, op.Stop | op.Shutdown)))
+
+
+def in_transit(seen: Observation) -> list[str]:
+    """Return the groups that look as a VM does while a live migration hands it over."""
+    found = []
+    for name, group in seen.groups.items():
+        is_elsewhere = seen.running.get(name) != (group.owner,)
+        if group.state == "PENDING" or (group.state == "ONLINE" and is_elsewhere):
+            found.append(name)
+    return found
+
+
+def after_handovers(earlier: Observation, seen: Observation, later: Observation) -> Observation:
+    """Return `seen` with the later state of each VM that a live migration has handed over since `earlier`."""
+    for name in in_transit(seen):
+        group = later.groups.get(name)
+        if group is None or (group.state, group.migration) != ("ONLINE", "live"):
+            continue
+        # The nodes reply at different moments, so `seen` may already have the new fencing token.
+        is_same_instance = group == earlier.groups.get(name, seen.groups[name])
+        if is_same_instance or later.running.get(name) != (group.owner,):
+            continue
+        seen = _with_state_of(name, seen, later)
+    return seen
+
+
+def _with_state_of(name: str, seen: Observation, later: Observation) -> Observation:
+    why_unserved = dict(seen.why_unserved)
+    if name in later.why_unserved:
+        why_unserved[name] = later.why_unserved[name]
+    problems = seen.problems
+    if problems is not None and later.problems is not None:
+        others = [text for text in problems if not text.startswith(f"{name} ")]
+        problems = (*others, *(text for text in later.problems if text.startswith(f"{name} ")))
+    groups = {**seen.groups, name: later.groups[name]}
+    running = {**seen.running, name: later.running[name]}
+    return replace(seen, groups=groups, running=running, why_unserved=why_unserved, problems=problems)
 
 
 class Continuity:

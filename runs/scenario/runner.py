@@ -26,11 +26,12 @@ from model.scenario.scenario import (
 )
 from model.scenario.targets import ORCHESTRATOR, OTHER_SIDE
 from model.status import health
+from model.status.served import CHECK_TIMEOUT_US
 from model.storage.location import OrderState
 from model.values import replace
 from runs.clock import ShownWait
 
-from .continuity import Continuity, holds_from_action
+from .continuity import Continuity, after_handovers, holds_from_action, in_transit
 from .lab import ScenarioLab
 from .moves import RequestedMoves, may_move
 
@@ -232,7 +233,7 @@ class ScenarioRunner:
         continuity = Continuity(expect)
         continuity.interruption(before)
         while True:
-            seen = await self._observe(expect)
+            seen = await self._observe_past_handovers(expect, last_met if last_met.groups else before)
             missing = unmet(expect, seen, self._remembered)
             awaits_leader = missing.startswith(NO_LEADER)
             if violation := unmet_without_leader(expect, seen, last_met) if awaits_leader else missing:
@@ -245,6 +246,16 @@ class ScenarioRunner:
             election_us = self._duration_us(ROLE_TIMEOUT_S) if awaits_leader else 0
             if not await self._next_poll(end_us + election_us):
                 return missing
+
+    async def _observe_past_handovers(self, expect: Expectation, earlier: Observation) -> Observation:
+        """Observe the lab. A VM that a live migration hands over within a client's timeout has not been down."""
+        seen = await self._observe(expect)
+        end_us = self._now_us() + CHECK_TIMEOUT_US
+        while in_transit(seen) and not is_unknown(missing := unmet(expect, seen, self._remembered)):
+            if not missing or not await self._next_poll(end_us):
+                break
+            seen = after_handovers(earlier, seen, await self._lab.observe(replace(expect, migration="live")))
+        return seen
 
     async def _observe(self, expect: Expectation) -> Observation:
         unanswered = self._replies.unanswered()  # first, so that the observation is newer than the replies

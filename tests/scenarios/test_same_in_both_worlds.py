@@ -90,6 +90,10 @@ STEPS = {
     """,
     "live migration interrupts no service": """
         { do = "move", vm = "D1", to = "HyperV-2", expect = { within_s = 20, hold = true, served = "D1" } },
+        { expect = { within_s = 60, answered = true } },
+        { do = "move", vm = "D1", to = "HyperV-3", expect = { within_s = 20, hold = true, online = "D1" } },
+        { expect = { within_s = 60, answered = true } },
+        { do = "move", vm = "D1", to = "HyperV-1", expect = { within_s = 20, hold = true, healthy = true } },
     """,
     "storage migration and a finished reset interrupt no service": """
         { do = "power_vm", vm = "D1", action = "reset", retry = true, expect = { within_s = 30, served = "D1" } },
@@ -787,6 +791,28 @@ def test_restart_before_the_first_observation_violates_what_must_hold(
         step = [{{ {action}, expect = {{ within_s = 5, hold = true, {condition} }} }}]
     """
     assert reason in run(parse("test", text)).problem
+
+
+@pytest.mark.parametrize(
+    ("move", "condition", "holds"),
+    [
+        ("live", 'served = "D1"', True),
+        ("live", 'online = "D1"', True),
+        ("live", "healthy = true", True),
+        ("quick", "healthy = true", False),
+        ("live", 'stayed = "D1"', False),
+        ("quick", 'served = "D1"', False),
+        ("quick", 'online = "D1"', False),
+    ],
+)
+def test_observed_handover_violates_only_what_a_live_migration_changes(
+    move: str, condition: str, holds: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SimulatedScenarioLab, "poll_s", 0.001)
+    expect = f"{{ within_s = 3, hold = true, {condition} }}"
+    steps = f'{{ do = "move", vm = "D1", to = "HyperV-2", type = "{move}", expect = {expect} }}'
+    problem = run(scenario(steps)).problem
+    assert problem.startswith("step 1 did not hold") != holds, problem
 
 
 def test_isolated_host_stays_so_for_the_resiliency_period() -> None:
