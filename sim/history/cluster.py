@@ -163,7 +163,7 @@ class RecordedWorld(RecordedCluster, WorldListener):
         self._facts_before_removal[group.client] = len(self.world.facts)
 
     def _was_removed_since_read(self, group: FollowedGroup) -> bool:
-        """Return True if a node has carried out the request to remove a VM."""
+        """Return True if a node has removed the VM since its removal was requested."""
         facts = self.world.facts
         later = facts[self._facts_before_removal.get(group.client, len(facts)) :]
         return any(fact.kind is FactKind.GROUP_REMOVED and fact.get("group") == group.role.name for fact in later)
