@@ -42,6 +42,8 @@ INITIAL_ID: Final = ObjectId(0)
 """The id of the objects that the cluster was created with."""
 NO_INCARNATION: Final = Incarnation(0)
 """The incarnation of a node that has never started."""
+SPARE: Final = FencingToken(0)
+"""The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
 MAX_NODES: Final = 64  # Windows Server 2012 and later; 16 in 2008 R2
 MAX_LUNS: Final = 256  # single-level LUN addressing stops at 255
 MAX_LUN_BYTES: Final = 64 << 40  # the size limit of a VHDX

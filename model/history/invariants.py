@@ -7,19 +7,21 @@ and can check more.
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import MAX_LUN_BLOCKS, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
+from model.cluster.force_epochs import epoch_of_fencing_token
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, NO_NODE, SPARE, FencingToken, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
 from .recorded import RecordedFact
 
 MAX_VIOLATIONS: Final = 100
 WRITES = ("WRITE", "COMPARE AND WRITE", "ORWRITE")
-TAKES = ("PERSISTENT RESERVE OUT RESERVE", "PERSISTENT RESERVE OUT PREEMPT", "PERSISTENT RESERVE OUT PREEMPT AND ABORT")
+RESERVE: Final = "PERSISTENT RESERVE OUT RESERVE"
+TAKES = (RESERVE, "PERSISTENT RESERVE OUT PREEMPT", "PERSISTENT RESERVE OUT PREEMPT AND ABORT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +35,39 @@ class ExecutedCommand:
     lba: int = 0
 
 
-def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -> list[str]:
-    """Check that every write uses a registered key whose fencing token is at least the latest one seen on the LUN.
+@dataclass(slots=True)
+class _OwnLun:
+    """The newest fencing tokens that have taken a group's own LUN, and that have written to it."""
+
+    is_of_vm: bool
+    taken: FencingToken = SPARE
+    written: FencingToken = SPARE
+
+    def execute(self, command: str, token: FencingToken) -> FencingToken:
+        """Process a write or a takeover. Return the newest token that it must not be older than."""
+        is_older_epoch = epoch_of_fencing_token(token) < epoch_of_fencing_token(self.taken)
+        if command == RESERVE and is_older_epoch and self.is_of_vm:
+            self.taken = token  # RESERVE succeeds only on a LUN that has no holder
+        self.taken = max(self.taken, token)
+        if command in WRITES:
+            self.written = max(self.written, token)
+            return max(self.taken, self.written)
+        return self.taken
+
+
+def one_writer(
+    executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str], vm_luns: Collection[LunId] = ()
+) -> list[str]:
+    """Check that every write and takeover uses a registered key with the latest fencing token seen on the LUN.
 
     `luns` maps each group's LUN to its name. Only the array's execution order is used, not timestamps.
+
+    Two takeovers make no second writer. One uses the placeholder key, under which nothing may be written. In the other,
+    an array without APTPL has lost the reservation of a partition with forced quorum, and the other partition reserves
+    one of the `vm_luns`. Its VM must then find the newer claim and write nothing. Other roles have no such protection.
     """
     found: list[str] = []
-    newest: dict[LunId, FencingToken] = {}
+    states = {lun: _OwnLun(is_of_vm=lun in vm_luns) for lun in luns}
     for row in executed:
         if len(found) >= MAX_VIOLATIONS:
             break
@@ -50,13 +78,14 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
         if key is None:
             found.append(f"{group}: {row.command} of {row.initiator} was executed without a registered cluster key")
             continue
-        before = newest.get(row.lun, FencingToken(0))
-        if key.fencing_token < before:
+        if key.fencing_token == SPARE and row.command in TAKES:
+            continue
+        newest = states[row.lun].execute(row.command, key.fencing_token)
+        if key.fencing_token < newest:
             found.append(
                 f"{group}: {row.command} of {row.initiator} was executed with fencing token {key.fencing_token}, "
-                f"after token {before} had taken the LUN"
+                f"after token {newest} had taken the LUN"
             )
-        newest[row.lun] = max(before, key.fencing_token)
     return found
 
 
@@ -92,6 +121,8 @@ class ArrayLayout:
     volumes: dict[LunId, str]
     extents: tuple[NamedExtent, ...]
     held: tuple[HeldExtent, ...] = ()
+    vm_luns: tuple[LunId, ...] = ()
+    """Those of the `group_luns` that belong to a VM, and not to another kind of role."""
 
     @property
     def luns(self) -> set[LunId]:
@@ -103,16 +134,20 @@ def array_layout(definition: ClusterDefinition, held: Iterable[HeldExtent] = ())
     """Return the layout of a cluster, with those of the `held` extents that lie on its volumes."""
     volumes = {volume.lun: volume.name for volume in definition.volumes}
     group_luns = {}
+    vm_luns = []
     extents = []
     for vm, disk in definition.virtual_disks():
         if vm is None:
             continue
         if disk.extent is None:
             group_luns[disk.lun] = vm.name
+            if not vm.resources:
+                vm_luns.append(disk.lun)
         else:
             name = vm.name if disk == vm.disk else f"{disk.drive or 'Firmware'} of {vm.name}"
             extents.append(NamedExtent(name, disk.lun, disk.extent.first, disk.extent.end))
-    return ArrayLayout(group_luns, volumes, tuple(extents), tuple(extent for extent in held if extent.lun in volumes))
+    held_on_volumes = tuple(extent for extent in held if extent.lun in volumes)
+    return ArrayLayout(group_luns, volumes, tuple(extents), held_on_volumes, tuple(vm_luns))
 
 
 @dataclass(slots=True)

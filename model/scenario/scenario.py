@@ -149,8 +149,8 @@ class GroupObservation:
     """Tells a group from an earlier one of the same name; see `Role.key`."""
     storage_token: int = field(default=0, compare=False)
     """Tells a storage migration from an earlier one."""
-    began_after_stop: bool = field(default=False, compare=False)
-    """The instance with this fencing token did not take over a running one, as it does in a live migration."""
+    start_token: int = field(default=0, compare=False)
+    """The fencing token of the latest instance that did not take over a running one, as in a live migration."""
 
     def __str__(self) -> str:
         return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
@@ -196,6 +196,10 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
     groups, running = {}, dict[str, tuple[str, ...]]()
     keys = {role.name: role.key for role in cluster.definition.groups}
     roles = {role.name for role in cluster.definition.groups if role.resources}
+    start_tokens: dict[str, int] = {}
+    for (name, token), code in online_codes.items():
+        if code in (FactCode.BOOTED, FactCode.RESTORED):
+            start_tokens[name] = max(token, start_tokens.get(name, 0))
     for group in cluster.groups if cluster.quorum else ():  # without quorum, the last known states may be stale
         migration = ""
         if (own := cluster.on_owner(group)) is not None:
@@ -206,10 +210,9 @@ def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], 
         owner = cluster.node_name(group.owner)
         storage_token = 0 if group.storage_move is None else group.storage_move.token
         key = keys.get(group.name, "")
-        code = online_codes.get((group.name, group.fencing_token))
-        after_stop = group.name in roles or code in (FactCode.BOOTED, FactCode.RESTORED)
+        start_token = group.fencing_token if group.name in roles else start_tokens.get(group.name, 0)
         groups[group.name] = GroupObservation(
-            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token, after_stop
+            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token, start_token
         )
     for node, view in sorted(cluster.replies.items()):
         for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:

@@ -69,10 +69,13 @@ def broken_vm(group: FollowedGroup) -> VisibleFault:
     return VisibleFault(BROKEN_VM, f"{group.client} is broken", FaultImpact.LASTING, client=group.client)
 
 
-def volume_faults(cluster: ClusterView) -> Iterator[VisibleFault]:
-    """Yield the faults of the shared volumes that an operator has filled or taken offline."""
+def volume_faults(cluster: ClusterView, *, undersized: bool = False) -> Iterator[VisibleFault]:
+    """Yield the faults of the shared volumes that an operator has filled or taken offline.
+
+    If the volumes are `undersized` on purpose, it is also a fault when the VMs fill one.
+    """
     for volume in () if cluster.best is None else cluster.best.volumes:
-        if volume.space.filler:
+        if volume.space.filler or (undersized and volume.space.full):
             fill = Submit(op.FillVolume(volume.name), retry=True)
             yield VisibleFault(fill.category, f"{volume.name} is full", FaultImpact.LASTING, fill, lun=volume.lun)
         if volume.resource is ResourceState.OFFLINE:

@@ -76,7 +76,7 @@ class Continuity:
         """Note an observation, and return what was interrupted since the previous one, or ""."""
         for name, group in self._online(seen).items():
             before = self._groups.get(group.key, group)
-            if group.fencing_token != before.fencing_token and group.began_after_stop:
+            if before.fencing_token < group.start_token <= group.fencing_token:
                 return f"{name} has stopped and started again: it was {before} and is {group}"
             self._groups[group.key] = group
         if (incarnation := seen.incarnations.get(self._node)) is not None:

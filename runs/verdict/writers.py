@@ -62,7 +62,7 @@ def check_writers(history: Iterable[rec.HistoryRecord]) -> CheckResult:
     to_check += [(_ExecutedCommands(history, released), released.layout) for released in releases.values()]
     violations: list[str] = []
     for commands, layout in to_check:
-        violations += invariants.one_writer(commands, layout.group_luns)
+        violations += invariants.one_writer(commands, layout.group_luns, layout.vm_luns)
         if not missed:  # a missing claim would make the next write look wrong
             violations += invariants.one_writer_per_extent(commands, layout)
     for cluster in range(len(journal.layouts)):

@@ -9,9 +9,8 @@ from typing import Final
 
 from model.cluster.definition import initiator_name
 from model.cluster.force_epochs import epoch_of_fencing_token
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import SPARE, FencingToken, LunId, NodeId, ReservationKey
 from model.storage.scsi import Nexus
-from node.core.fencing.disk_online import SPARE
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk

@@ -94,6 +94,7 @@ class RecordedWorld(RecordedCluster, WorldListener):
             {self._lun(lun): name for lun, name in layout.group_luns.items()},
             {self._lun(lun): name for lun, name in layout.volumes.items()},
             tuple(replace(extent, lun=self._lun(extent.lun)) for extent in layout.extents),
+            vm_luns=tuple(map(self._lun, layout.vm_luns)),
         )
 
     def _lun(self, lun: LunId) -> LunId:

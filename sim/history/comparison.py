@@ -23,7 +23,8 @@ COMPARED: Final = (NO_LOSS, ONE_WRITER, ACCOUNTED)
 
 def seed_recorder(worlds: Sequence[CheckedWorld], seed: int) -> SimulatedRecorder:
     """Start to record a seed. `worlds` has the host cluster first."""
-    recorder = SimulatedRecorder(worlds, RecorderOptions(f"seed {seed}", Criteria(), own_lab=True))
+    options = RecorderOptions(f"seed {seed}", Criteria(), own_lab=True)
+    recorder = SimulatedRecorder(worlds, options, undersized=True)  # `SpaceChecker` verifies the pauses that follow
     recorder.begin()
     return recorder
 

@@ -13,8 +13,8 @@ from sim.checkers.lab_state import stopped_processes
 from .cluster import RecordedWorld
 
 
-def visible_faults(cluster: RecordedWorld, timeline: RunTimeline) -> Iterator[VisibleFault]:
-    """Yield the faults that are in force."""
+def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized: bool) -> Iterator[VisibleFault]:
+    """Yield the faults that are in force. For `undersized`, see `volume_faults`."""
     world = cluster.world
     definition = world.definition
     nodes = {machine.name: machine for machine in world.machines.values()}
@@ -26,7 +26,7 @@ def visible_faults(cluster: RecordedWorld, timeline: RunTimeline) -> Iterator[Vi
     for machine in nodes.values():
         if machine.alive and any(path.held for path in machine.links.values()):
             yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
-    yield from volume_faults(cluster.state.cluster)
+    yield from volume_faults(cluster.state.cluster, undersized=undersized)
     for followed in cluster.clients.groups.values():
         condition = cluster.conditions.get(followed.client)
         if condition is not None and not condition.wanted:

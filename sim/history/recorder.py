@@ -56,7 +56,7 @@ class SimulatedRecorder(Recorder):
     """Records a lab from `begin` until `finish`. `worlds` has the host cluster first.
 
     Create it before the lab starts, because it needs the array's whole journal. Without `watch_faults`, the run must
-    record its own faults.
+    record its own faults. A lab is `undersized` if its volumes are meant to run out of space.
     """
 
     clusters: list[RecordedWorld]
@@ -68,11 +68,13 @@ class SimulatedRecorder(Recorder):
         progress: Callable[[str], None] | None = None,
         *,
         watch_faults: bool = True,
+        undersized: bool = False,
     ) -> None:
         super().__init__(VirtualClock(worlds), options, progress)
         self.history = RunHistory()
         self.clusters = []
         self._watches_faults = watch_faults
+        self._is_undersized = undersized
         self._in_force: dict[str, int] = {}  # the number of each visible fault, by its text
         guest_nodes = guest_node_names([world.definition for world in worlds])
         for number, world in enumerate(worlds):
@@ -141,7 +143,8 @@ class SimulatedRecorder(Recorder):
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}
         for cluster in self.clusters if self._watches_faults else ():
-            found = (*visible_faults(cluster, self.timeline), *self.broken_vms(cluster, seen_broken(cluster)))
+            found = list(visible_faults(cluster, self.timeline, undersized=self._is_undersized))
+            found += self.broken_vms(cluster, seen_broken(cluster))
             visible |= {fault.text: fault for fault in found}
         for text in [text for text in self._in_force if text not in visible]:
             self.end_fault(self._in_force.pop(text))

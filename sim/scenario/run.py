@@ -98,6 +98,9 @@ def _with_limits_at_their_timing(scenario: Scenario, seed: int, passed: RunVerdi
     for check in scaled.problems:
         if check.name in (DOWNTIME, RECOVERS) and check.outcome is FAILED:
             exceeded[check.name] = replace(check, text=f"at a time scale of {time_scale:g}, {check.text}")
+    if scaled.problems and not exceeded:
+        why = scaled.problems[0].text
+        passed.timeline.notes.append(f"the limits were not confirmed at a time scale of {time_scale:g}, where {why}")
     return replace(passed, checks=tuple(exceeded.get(check.name, check) for check in passed.checks))
 
 

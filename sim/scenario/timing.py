@@ -81,7 +81,8 @@ def _doubtful_steps(scenario: Scenario, real: RealSteps) -> Iterator[int]:
         else:
             # A stall can hide in a hold, and over a slow link, every reply may come too late.
             may_miss_stall = bool(expect.served or expect.healthy) and (expect.hold or has_slow_link)
-            is_doubtful = number in real.late or may_miss_stall
+            may_miss_handover = bool(expect.online) and expect.hold and has_slow_link
+            is_doubtful = number in real.late or may_miss_stall or may_miss_handover
         if is_doubtful:
             yield number
 

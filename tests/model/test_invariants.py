@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
+from model.cluster.force_epochs import first_fencing_token
+from model.cluster.vocabulary import SPARE, FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import (
+    RESERVE,
     ArrayLayout,
     ExecutedCommand,
     HeldExtent,
@@ -17,6 +19,8 @@ from model.history.recorded import RecordedFact
 from model.values import replace
 
 D1 = {LunId(2): "D1"}
+PREEMPT = "PERSISTENT RESERVE OUT PREEMPT"
+FORCED = first_fencing_token(1) + 1
 
 
 def command(name: str, fencing_token: int, node: int) -> ExecutedCommand:
@@ -40,6 +44,23 @@ def test_write_with_older_fencing_token_is_reported() -> None:
     (found,) = one_writer(history, D1)
     assert "fencing token 1" in found
     assert "node-1" in found
+
+
+def test_older_epoch_may_reserve_the_free_lun_of_a_vm_but_not_write_after_the_newer_one() -> None:
+    forced = [command(RESERVE, FORCED, 2), command("WRITE", FORCED, 2)]
+    retaken = [*forced, command(RESERVE, 5, 1), command(PREEMPT, 6, 3)]
+    assert one_writer(retaken, D1, vm_luns=D1) == []
+    assert one_writer([*retaken, command("WRITE", 6, 3)], D1, vm_luns=D1)
+    assert one_writer([*forced, command(PREEMPT, 5, 1)], D1, vm_luns=D1)
+    assert one_writer([*forced, command(RESERVE, FORCED - 1, 1)], D1, vm_luns=D1), "the same epoch"
+    assert one_writer(retaken, D1), "a role has no claim on its disk"
+
+
+def test_placeholder_key_may_take_a_lun_but_not_write() -> None:
+    cleared = [command("WRITE", 3, 1), command(PREEMPT, SPARE, 2)]
+    assert one_writer(cleared, D1) == []
+    assert one_writer([*cleared, command("WRITE", SPARE, 2)], D1)
+    assert one_writer([*cleared, command("WRITE", 2, 2)], D1)
 
 
 def test_unregistered_write_is_reported() -> None:

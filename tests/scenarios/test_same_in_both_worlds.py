@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from model import operations as op
 from model.errors import Exit
 from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
-from model.scenario.actions import Action
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import FreezeProcess
 from runs.scenario.lab import SLACK_S, Injection, RealSteps
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
@@ -741,6 +742,15 @@ def test_limit_covers_the_delays_that_the_time_scale_does_not_shorten(
     assert [check.name for check in verdict.problems] == problems
 
 
+def test_limit_that_cannot_be_confirmed_at_its_own_timing_gets_a_note() -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_downtime_s = 6 }}
+        lab = {{ nodes = 3, vms = 1, owners = [1] }}
+        step = [{{ {STALL}, expect = {{ within_s = 30, unserved = "D1" }} }}]
+    """)
+    assert "not confirmed at a time scale of 0.1, where step 1 was not seen" in verdict.timeline.notes[-1]
+
+
 @pytest.mark.parametrize("conditions", ['served = "all"', "healthy = true", 'served = "all", healthy = true'])
 def test_conditions_that_hold_alone_on_slow_storage_hold_together(conditions: str) -> None:
     verdict = simulated(f"""
@@ -791,6 +801,22 @@ def test_restart_before_the_first_observation_violates_what_must_hold(
         step = [{{ {action}, expect = {{ within_s = 5, hold = true, {condition} }} }}]
     """
     assert reason in run(parse("test", text)).problem
+
+
+def test_live_migration_does_not_hide_the_restart_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    inject = SimulatedScenarioLab.inject
+
+    async def inject_and_migrate(lab: SimulatedScenarioLab, action: Action) -> Injection:
+        injection = await inject(lab, action)
+        await lab.sleep(30)
+        await inject(lab, Submit(op.Move("D1", "HyperV-2", type="live"), retry=True))
+        return injection
+
+    monkeypatch.setattr(SimulatedScenarioLab, "inject", inject_and_migrate)
+    expect = '{ within_s = 5, hold = true, online = "D1" }'
+    problem = run(scenario(f'{{ do = "power_vm", vm = "D1", action = "reset", expect = {expect} }}')).problem
+    assert "D1 has stopped and started again" in problem
+    assert "is online on HyperV-2" in problem
 
 
 @pytest.mark.parametrize(
@@ -933,6 +959,8 @@ def failover_within(seconds: int) -> str:
 
 STALL = 'do = "degrade", target = "HyperV-1", links = "array", loss = "100%", duration = "8s"'
 DELAY = 'do = "degrade", target = "HyperV-1", links = "array", delay = "3s", wait_s = 10'
+SLOW_ARRAY = '{ do = "degrade", links = "array", delay = "500ms" }'
+MIGRATE = 'do = "move", vm = "D1", to = "HyperV-2", type = "live"'
 FROZEN_ARRAY = '{ do = "freeze", target = "san", wait_s = 10 }, { do = "thaw", target = "san" }'
 FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "bus-A" },'
 
@@ -948,6 +976,8 @@ FROZEN_BROKER = '{ do = "freeze", target = "bus-A" }, { do = "thaw", target = "b
         (f'{{ {STALL}, expect = {{ within_s = 30, hold = true, served = "D1" }} }}', [], 0, FAILED),
         (f'{{ {STALL}, expect = {{ within_s = 30, unserved = "D1" }} }}', [], 1, INCONCLUSIVE),
         (f'{{ {DELAY}, expect = {{ within_s = 10, served = "D1" }} }}', [], 0, FAILED),
+        (f'{SLOW_ARRAY}, {{ {MIGRATE}, expect = {{ within_s = 40, hold = true, online = "D1" }} }}', [], 0, FAILED),
+        (f'{SLOW_ARRAY}, {{ expect = {{ within_s = 40, hold = true, online = "D1" }} }}', [], 0, None),
         ('{ expect = { within_s = 30, unserved = "D1" } }', [], 1, None),
         (f'{FROZEN_ARRAY}, {{ expect = {{ within_s = 20, hold = true, served = "D1" }} }}', [], 0, INCONCLUSIVE),
         (f'{FROZEN_ARRAY}, {{ expect = {{ within_s = 1, served = "D1" }} }}', [3], 0, INCONCLUSIVE),

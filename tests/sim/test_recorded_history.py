@@ -102,6 +102,21 @@ def test_vm_that_the_losing_forced_partition_removes_is_read_back_before_its_dis
     assert verdict.run_verdict.read_backs["New1"].acknowledged > 0
 
 
+def test_older_epoch_that_reserves_a_free_lun_and_writes_nothing_is_no_second_writer() -> None:
+    seed = 4600010  # two guest nodes have forced quorum, and their array loses its reservations
+    verdict = run_nested(random_nested(seed, 1), seed, with_verdict=True).verdict
+    assert verdict.broken == ""
+    assert any("has already written to the disk" in fact.reason for fact in verdict.facts)
+
+
+def test_volume_that_the_vms_of_a_seed_fill_accounts_for_their_pause() -> None:
+    seed = 4700269
+    verdict = run_seed(random_plan(seed, Plan(minutes=1)), seed, with_verdict=True)
+    assert verdict.broken == ""
+    assert verdict.run_verdict is not None
+    assert "Volume1 is full" in [fault.began.text for fault in verdict.run_verdict.timeline.faults.values()]
+
+
 def test_removed_vm_that_still_runs_does_not_serve_the_client_of_a_new_vm_with_its_name() -> None:
     actions: dict[int, Action] = {
         20: CutLinks("HyperV-2", ("peers",)),

@@ -21,7 +21,7 @@ import shlex
 from collections.abc import Callable
 from enum import Enum
 
-from model.cluster.vocabulary import NO_NODE, FencingToken, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, SPARE, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import FullStatus, Nexus, Status
 from node.core.interface.outbox import Outbox
@@ -32,8 +32,6 @@ from .reservation import KeyState, is_absent, preempt, proof, read_keys, registe
 ROUNDS = 12  # each lost race means that another initiator made progress; more losses in a row count as a fault
 PAUSE_US = 50_000
 IMPORT_FENCED = "an import no longer holds the disk; its writes are now rejected"
-SPARE = FencingToken(0)
-"""The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
 
 
 class DiskOutcome(Enum):

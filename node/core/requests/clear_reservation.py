@@ -10,11 +10,10 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import Instant, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import SPARE, Instant, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import Registration, ReservationType, Status
 from node.core.database.context import NodeContext
-from node.core.fencing.disk_online import SPARE
 from node.core.fencing.reservation import full_status, is_absent, preempt, register_on_path
 from node.core.interface.effects import Reply
 from node.core.interface.procedure import Paths, Procedures, Steps, Wait

@@ -8,7 +8,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.force_epochs import first_fencing_token
-from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, SPARE, FencingToken, NodeId, PathName, ReservationKey
 from model.history.fact_codes import FactCode
 from model.storage.disk_format import Claim
 from model.storage.location import OrderState
@@ -17,7 +17,6 @@ from model.storage.scsi import Nexus, Status
 from model.values import replace
 from node.core.database.database import Database
 from node.core.disk.interface import ReadDisk, WriteDisk
-from node.core.fencing.disk_online import SPARE
 from node.core.interface.commands import AssignGroup, SetDesired
 from san.core.interface import JournalEntry
 from sim.checkers import storage_failovers

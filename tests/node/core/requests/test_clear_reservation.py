@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, SPARE, LunId, NodeId, ReservationKey
 from model.storage.scsi import PersistentReserveOut, ReservationType, ReserveOut, Status, Write
-from node.core.fencing.disk_online import SPARE, DiskOutcome, bring_online
+from node.core.fencing.disk_online import DiskOutcome, bring_online
 from node.core.interface.requests import Outcome
 from node.core.requests.clear_reservation import clear
 from tests.node.core.scsi_steps import (
