@@ -13,10 +13,12 @@ from typing import Final
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import MigrationState
 from model.history.fact_codes import FactCode
+from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from model.status.cluster_view import ClusterView
 from model.status.health import LabState
 from model.status.served import why_unserved
-from model.status.view import RunPhase, View
+from model.status.view import GroupView, RunPhase, View
 from model.values import replace
 
 from .actions import Action, Submit
@@ -151,6 +153,8 @@ class GroupObservation:
     """Tells a storage migration from an earlier one."""
     start_token: int = field(default=0, compare=False)
     """The fencing token of the latest instance that did not take over a running one, as in a live migration."""
+    last_change: tuple[int, str] = field(default=(0, ""), compare=False)
+    """When a resource of this role last changed its state, on the clock of `Observation.at_us`, and which one."""
 
     def __str__(self) -> str:
         return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
@@ -187,32 +191,59 @@ class Observation:
     """The incarnation of each active member. It changes when the node joins again."""
 
 
-def observation_of(cluster: ClusterView, online_codes: Mapping[tuple[str, int], str]) -> Observation:
+OBSERVED_FACTS: Final = (FactKind.VM_ONLINE, FactKind.RESOURCE_CHANGED)
+
+
+class _GroupHistory:
+    """How each instance of a VM came online, and when the resources of roles changed their states."""
+
+    def __init__(self, facts: Iterable[RecordedFact]) -> None:
+        self.online_codes: dict[tuple[str, int], str] = {}  # by name and fencing token
+        self.start_tokens: dict[str, int] = {}
+        self._changed_at_us: dict[str, int] = {}  # by the resource's name, which is unique in a cluster
+        for fact in facts:
+            if fact.kind == FactKind.RESOURCE_CHANGED.name:
+                resource = fact.about["resource"]
+                self._changed_at_us[resource] = max(fact.wall_us, self._changed_at_us.get(resource, 0))
+            elif fact.kind == FactKind.VM_ONLINE.name:
+                name, token = fact.about["group"], fact.number("fencing_token")
+                self.online_codes[name, token] = fact.code
+                if fact.code in (FactCode.BOOTED, FactCode.RESTORED):
+                    self.start_tokens[name] = max(token, self.start_tokens.get(name, 0))
+
+    def last_change(self, group: GroupView) -> tuple[int, str]:
+        changes = ((self._changed_at_us.get(resource.name, 0), resource.name) for resource in group.resources)
+        return max(changes, default=(0, ""))
+
+
+def observation_of(cluster: ClusterView, facts: Iterable[RecordedFact]) -> Observation:
     """Return the part of an observation that the nodes report.
 
-    `online_codes` has the code of the VM_ONLINE fact of each VM and fencing token. It tells whether the VM really
-    kept its memory, which the cluster database does not record.
+    The `facts` of the kinds in `OBSERVED_FACTS` tell what the cluster database does not record: whether a VM really
+    kept its memory, and when a role's resource last changed its state.
     """
     groups, running = {}, dict[str, tuple[str, ...]]()
     keys = {role.name: role.key for role in cluster.definition.groups}
     roles = {role.name for role in cluster.definition.groups if role.resources}
-    start_tokens: dict[str, int] = {}
-    for (name, token), code in online_codes.items():
-        if code in (FactCode.BOOTED, FactCode.RESTORED):
-            start_tokens[name] = max(token, start_tokens.get(name, 0))
+    past = _GroupHistory(facts)
     for group in cluster.groups if cluster.quorum else ():  # without quorum, the last known states may be stale
         migration = ""
         if (own := cluster.on_owner(group)) is not None:
-            started = online_codes.get((own.name, own.fencing_token), "")
+            started = past.online_codes.get((own.name, own.fencing_token), "")
             migration = _LIVE_MIGRATION.get(own.migration) or _STARTED_BY.get(started, "")
         # The owner may still report the previous storage migration.
         storage = "" if group.storage_move is None else group.storage_move.state.value
-        owner = cluster.node_name(group.owner)
-        storage_token = 0 if group.storage_move is None else group.storage_move.token
-        key = keys.get(group.name, "")
-        start_token = group.fencing_token if group.name in roles else start_tokens.get(group.name, 0)
         groups[group.name] = GroupObservation(
-            group.state.name, owner, group.fencing_token, group.lun, migration, storage, key, storage_token, start_token
+            group.state.name,
+            cluster.node_name(group.owner),
+            group.fencing_token,
+            group.lun,
+            migration,
+            storage,
+            key=keys.get(group.name, ""),
+            storage_token=0 if group.storage_move is None else group.storage_move.token,
+            start_token=group.fencing_token if group.name in roles else past.start_tokens.get(group.name, 0),
+            last_change=past.last_change(group),
         )
     for node, view in sorted(cluster.replies.items()):
         for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:

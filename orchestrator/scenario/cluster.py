@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, initiator_name
-from model.history.facts import FactKind
 from model.scenario.actions import Action
 from model.scenario.faults import CutLinks, DegradeLinks, GuestFault
 from model.scenario.scenario import (
@@ -71,9 +70,8 @@ class ClusterUnderTest:
         snapshot = await (self.observer.snapshot(retry=True) if check_clients else self.observer.poll_all())
         needs_facts = expect is not None and (expect.migration or expect.logged)
         facts = await self.observer.all_facts(earlier=True) if needs_facts else ()
-        online = (fact for fact in facts if fact.kind == FactKind.VM_ONLINE.name)
         seen = replace(
-            observation_of(snapshot, {(f.about["group"], f.number("fencing_token")): f.code for f in online}),
+            observation_of(snapshot, facts),
             refused_at_us=await self._refused_at_us(snapshot) if expect is not None and expect.refused else {},
             silent=snapshot.silent,
         )

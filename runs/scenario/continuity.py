@@ -9,6 +9,7 @@ from model import operations as op
 from model.scenario.actions import Submit
 from model.scenario.scenario import Expectation, GroupObservation, Observation, ScenarioStep
 from model.scenario.targets import ALL_NODES
+from model.status.served import NO_REPLY
 from model.values import replace
 
 
@@ -25,7 +26,8 @@ def in_transit(seen: Observation) -> list[str]:
     found = []
     for name, group in seen.groups.items():
         is_elsewhere = seen.running.get(name) != (group.owner,)
-        if group.state == "PENDING" or (group.state == "ONLINE" and is_elsewhere):
+        is_cut_off = seen.why_unserved.get(name, "") not in ("", NO_REPLY)  # the request went to the source
+        if group.state == "PENDING" or (group.state == "ONLINE" and (is_elsewhere or is_cut_off)):
             found.append(name)
     return found
 
@@ -64,6 +66,9 @@ class Continuity:
         self._names = {*expect.online, *expect.served}
         self._follows_all = expect.healthy or ALL_NODES in self._names
         self._node = expect.node if expect.state in ("UP", "PAUSED") else ""
+        online = {*expect.online, *expect.stayed, *expect.moved, *expect.restarted}
+        self._online_names = {ALL_NODES} if expect.healthy else online
+        self._since_us: int | None = None
         self._groups: dict[str, GroupObservation] = {}  # by key
         self._incarnation: int | None = None
 
@@ -74,6 +79,8 @@ class Continuity:
 
     def interruption(self, seen: Observation) -> str:
         """Note an observation, and return what was interrupted since the previous one, or ""."""
+        if self._since_us is None and seen.at_us:
+            self._since_us = seen.at_us
         for name, group in self._online(seen).items():
             before = self._groups.get(group.key, group)
             if before.fencing_token < group.start_token <= group.fencing_token:
@@ -83,6 +90,18 @@ class Continuity:
             if self._incarnation not in (None, incarnation):
                 return f"{self._node} has left the cluster and joined it again"
             self._incarnation = incarnation
+        return ""
+
+    def changed_resource(self, seen: Observation) -> str:
+        """Return which role has not stayed online since the first observation, or "". `seen` must be from its facts.
+
+        A resource that restarts in place does not change the fencing token of its role.
+        """
+        for name, group in seen.groups.items():
+            changed_us, resource = group.last_change
+            is_followed = name in self._online_names or ALL_NODES in self._online_names
+            if is_followed and self._since_us is not None and changed_us > self._since_us:
+                return f"{name} has not stayed online: its resource {resource} has changed its state"
         return ""
 
     def _online(self, seen: Observation) -> dict[str, GroupObservation]:

@@ -38,7 +38,7 @@ from .moves import RequestedMoves, may_move
 LAST_REPLIES_S: Final = 600
 """How long a scenario waits for the replies that are missing after its last step, on the lab's clock."""
 _MIGRATIONS: Final = Expectation(0.0, migration="live")
-"""Makes a lab observe how each VM was moved or started."""
+"""Makes a lab read its facts, which tell how each VM was moved or started, and when a role's resources changed."""
 
 
 class ScenarioRunner:
@@ -245,15 +245,19 @@ class ScenarioRunner:
                 last_met = seen
             election_us = self._duration_us(ROLE_TIMEOUT_S) if awaits_leader else 0
             if not await self._next_poll(end_us + election_us):
-                return missing
+                return missing or continuity.changed_resource(await self._lab.observe(_MIGRATIONS))
 
     async def _observe_past_handovers(self, expect: Expectation, earlier: Observation) -> Observation:
         """Observe the lab. A VM that a live migration hands over within a client's timeout has not been down."""
-        seen = await self._observe(expect)
         end_us = self._now_us() + CHECK_TIMEOUT_US
-        while in_transit(seen) and not is_unknown(missing := unmet(expect, seen, self._remembered)):
-            if not missing or not await self._next_poll(end_us):
+        seen = await self._observe(expect)
+        earlier = earlier if earlier.groups else seen
+        has_time = True  # look again at least once, however long a busy lab takes to reply
+        while has_time and in_transit(seen):
+            missing = unmet(expect, seen, self._remembered)
+            if not missing or is_unknown(missing):
                 break
+            has_time = await self._next_poll(end_us)
             seen = after_handovers(earlier, seen, await self._lab.observe(replace(expect, migration="live")))
         return seen
 

@@ -191,7 +191,7 @@ class DiskChecker:
 
     def _unsettled(self, database: Database, group: Group) -> Iterator[str]:
         if (order := database.virtual.open_order(group.name)) is not None:
-            yield f"the {order.kind.name} order of {group.name} has not ended"
+            yield f"the work on the disks of {group.name} ({order.kind.name.lower()}) has not ended"
             return
         checkpoints = database.virtual.checkpoints(group.name).checkpoints
         for disk in group.definition.disks:

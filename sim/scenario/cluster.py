@@ -10,13 +10,15 @@ from collections.abc import Callable
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
-from model.history.facts import Fact, FactKind
+from model.history.facts import Fact
+from model.history.recorded import as_recorded
 from model.lab.lab import Lab as LabFile
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import BreakVm, Fault, KillProcess, PartitionNodes, ProcessFault
 from model.scenario.nested import merge_observations, shared_with, targets_nested
 from model.scenario.replies import PollReply
 from model.scenario.scenario import (
+    OBSERVED_FACTS,
     Expectation,
     Observation,
     observation_of,
@@ -86,9 +88,8 @@ class SimulatedCluster:
         if needs_all or not cluster.quorum:  # as in a running lab, the followers answer until they miss their leader
             cluster = cluster_view(world)
         facts = world.facts if expect is not None and expect.migration else ()
-        online = (fact for fact in facts if fact.kind is FactKind.VM_ONLINE)
-        starts = {(str(f.get("group")), int(f.get("fencing_token") or 0)): f.code for f in online}
-        return replace(observation_of(cluster, starts), running=where, refused_at_us=seen)
+        recorded = (as_recorded(fact, 0, fact.at) for fact in facts if fact.kind in OBSERVED_FACTS)
+        return replace(observation_of(cluster, recorded), running=where, refused_at_us=seen)
 
 
 class OneCluster:

@@ -149,7 +149,8 @@ class SimulatedScenarioLab:
 
     async def observe(self, expect: Expectation | None = None) -> Observation:
         seen = self.world.observe(expect)
-        if expect is None or not expect.healthy or seen.problems:
+        # Liveness says what must happen in the end, so it cannot be required at every moment of a hold.
+        if expect is None or not expect.healthy or expect.hold or seen.problems:
             return seen
         return replace(seen, problems=tuple(self.world.liveness_problems()))
 

@@ -803,6 +803,59 @@ def test_restart_before_the_first_observation_violates_what_must_hold(
     assert reason in run(parse("test", text)).problem
 
 
+RESOURCE_RESTART = """
+    why = "a test"
+    [lab]
+    nodes = 2
+    vms = 1
+    group = [{{ name = "Shop", resource = [{{ name = "Svc", type = "Network Name" }}] }}]
+    [[step]]
+    do = "fail_resource"
+    resource = "Svc"
+    expect = {{ within_s = 20, hold = true, {condition} }}
+"""
+
+
+@pytest.mark.parametrize(
+    ("condition", "holds"),
+    [('online = "Shop"', False), ('stayed = "all"', False), ("healthy = true", False), ('online = "D1"', True)],
+)
+def test_restart_of_a_resource_between_two_observations_violates_what_must_hold(
+    condition: str, holds: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SimulatedScenarioLab, "poll_s", 10.0)
+    problem = run(parse("test", RESOURCE_RESTART.format(condition=condition))).problem
+    assert problem == (
+        "" if holds else "step 1 did not hold: Shop has not stayed online: its resource Svc has changed its state"
+    )
+
+
+@pytest.mark.system
+@pytest.mark.independent
+def test_restart_of_a_resource_violates_what_must_hold_on_processes(tmp_path: Path) -> None:
+    path = tmp_path / "restart.toml"
+    path.write_text(RESOURCE_RESTART.format(condition='online = "Shop"'))
+    finished = Hvc(tmp_path)("run", "--json", str(path))
+    assert json.loads(finished.stdout)["problem"].startswith("step 1 did not hold: Shop")
+
+
+@pytest.mark.parametrize(
+    "operation", ['do = "move_storage", vm = "D1", to = "new"', 'do = "take_checkpoint", vm = "D1"']
+)
+def test_work_on_a_disk_does_not_violate_health(operation: str) -> None:
+    steps = f"{{ {operation}, expect = {{ within_s = 20, hold = true, healthy = true }} }}"
+    assert [run(scenario(steps), seed).problem for seed in range(1, 5)] == [""] * 4
+
+
+@pytest.mark.parametrize(("delay", "holds"), [("100ms", True), ("250ms", False)])
+def test_request_that_a_handover_cuts_off_violates_only_if_the_handover_is_slow(delay: str, holds: bool) -> None:
+    steps = f"""
+        {{ do = "degrade", links = "bus", delay = "{delay}" }},
+        {{ do = "move", vm = "D1", to = "HyperV-3", expect = {{ within_s = 30, hold = true, served = "all" }} }},
+    """
+    assert [run(scenario(steps), seed).problem == "" for seed in range(1, 10)] == [holds] * 9
+
+
 def test_live_migration_does_not_hide_the_restart_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
     inject = SimulatedScenarioLab.inject
 
