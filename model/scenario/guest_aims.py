@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure, find
 from model.formats.wording import listed
+from model.status.cluster_view import ClusterView
 from model.status.view import GroupView
 
 ALL: Final = "all"
@@ -23,11 +24,36 @@ def default_members(cluster: ClusterDefinition) -> list[str]:
     return [vm for vm in vms if vm in cluster.real_vms] or vms
 
 
-def running_members(cluster: ClusterDefinition, groups: Iterable[GroupView]) -> list[str]:
-    """Return the `default_members` that are online. If none is, return all, so that an error can name them."""
-    members = default_members(cluster)
-    online = {group.name for group in groups if group.state is GroupState.ONLINE}
-    return [vm for vm in members if vm in online] or members
+def running_members(view: ClusterView) -> list[str]:
+    """Return the `default_members` that run. If none does, return all, so that an error can name them."""
+    members = default_members(view.definition)
+    running = {group.name for group in view.groups if _runs(view, group)}
+    return [vm for vm in members if vm in running] or members
+
+
+def _runs(view: ClusterView, group: GroupView) -> bool:
+    """Ask the owner too, because a VM is still Online until the cluster misses its dead or frozen host."""
+    return group.state is GroupState.ONLINE and group.desired_online and view.run(group) is not None
+
+
+def require_controllable(view: ClusterView, vms: Sequence[str], *, resets: bool) -> None:
+    """Raise Failure REFUSED unless the cluster can pause all these VMs now or, if the fault `resets` them, do that."""
+    groups = [group for group in view.groups if group.name in vms]
+    if down := [group.name for group in groups if not _runs(view, group)]:
+        raise Failure(Exit.REFUSED, f"not running: {listed(down)}", "see `hvc status`")
+    for group in groups:
+        if group.unmonitored:
+            raise Failure(Exit.REFUSED, f"the host of {group.name} is isolated", "try again when it has rejoined")
+        if group.moving_to:
+            raise Failure(Exit.REFUSED, f"{group.name} is moving", "try again when that has finished")
+        if resets and group.disk_job is not None:
+            text = f"the work on the disks of {group.name} has not ended"
+            raise Failure(Exit.REFUSED, text, "try again when that has finished")
+
+
+def why_unbreakable(vm: str, frozen_host: str = "") -> str:
+    """Return why `break_vm` has nothing to act on."""
+    return f"the host of {vm}, {frozen_host}, is frozen" if frozen_host else f"VM {vm} is not running on any node"
 
 
 def minority_size(members: int) -> int:

@@ -172,7 +172,7 @@ class Observation:
     why_unserved: Mapping[str, str] = field(default_factory=dict)
     """For every VM and role, why it is not served, or "" if it is. Empty if clients were not checked."""
     problems: tuple[str, ...] | None = None
-    """The result of `model.status.health.problems`; None if health was not checked."""
+    """The result of `model.status.health.reported_problems`; None if health was not checked."""
     silent: frozenset[str] = frozenset()
     """Running nodes that did not reply. `running` says nothing about them."""
     lacks_leader: bool = False

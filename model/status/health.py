@@ -17,7 +17,7 @@ A lab is healthy when:
 - the catalog of every LUN can be used;
 - every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
-Paused and split guests are not healthy either, but a wait does not wait for them; see `reported_problems`.
+Paused and split guests are not healthy either, but a recovery does not wait for them; see `reported_problems`.
 Evicted nodes, and groups that an operator took offline, are ignored. So are a witness that was taken offline
 and the VMs that await registration, which `redundancy.warnings` and `model.status.unregistered` name.
 Bare hosts are healthy if they could form a cluster.

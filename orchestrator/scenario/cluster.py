@@ -78,7 +78,7 @@ class ClusterUnderTest:
         seen = with_events(seen, wall_clock_us(), ((fact.wall_us, fact.event_id) for fact in facts))
         if not check_clients:
             return seen
-        return replace(with_clients(seen, snapshot.lab_state()), problems=tuple(snapshot.unhealthy()))
+        return replace(with_clients(seen, snapshot.lab_state()), problems=tuple(snapshot.reported_problems()))
 
     async def _refused_at_us(self, snapshot: Snapshot) -> dict[str, int]:
         if snapshot.luns is None:

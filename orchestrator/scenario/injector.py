@@ -24,6 +24,7 @@ from model.scenario import guest_aims, targets
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.faults import (
     BreakVm,
+    CutGuestPower,
     CutLinks,
     Fault,
     FreezeProcess,
@@ -35,6 +36,7 @@ from model.scenario.faults import (
     PauseGuests,
     ProcessFault,
     RepairAll,
+    ResumeGuests,
     SplitGuests,
     StartProcess,
     ThawProcess,
@@ -182,9 +184,12 @@ class LabFaultInjector:
             case BreakVm():
                 owner = await self.node(OWNER_OF + action.target)
                 if owner not in await self._in_state(ProcessState.RUNNING):
-                    raise Failure(Exit.NOT_FOUND, f"VM {action.target} is not running on any node")
+                    frozen_host = owner if owner in await self._in_state(ProcessState.FROZEN) else ""
+                    raise Failure(Exit.NOT_FOUND, guest_aims.why_unbreakable(action.target, frozen_host))
                 await self._apply(action, owner)
             case GuestFault():
+                if isinstance(action, PauseGuests | ResumeGuests | CutGuestPower):
+                    await self.node(LEADER)  # these are requests, and the election may change which VMs run
                 await self._on_guests(await self.with_vm_names(action))
             case PartitionNodes():
                 self.other_side = action.other_side(cluster)

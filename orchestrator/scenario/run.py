@@ -44,7 +44,7 @@ from runs.scenario.ending import end_steps
 from runs.scenario.lab import SLACK_S, RealSteps
 from runs.scenario.moves import may_move
 from runs.scenario.replay import criteria_for
-from runs.scenario.runner import ScenarioRunner
+from runs.scenario.runner import ScenarioRunner, StepNotPlayed
 from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
@@ -286,7 +286,13 @@ async def _play(
         await judged.workload.until_exit(MAX_WORKLOAD_S)
         return await judged.conclude()
     hosts = recorder.clusters[HOSTS].observer
-    problem = await runner.run_steps(switched_on)
+    steps = len(scenario.steps)
+    try:
+        problem = await runner.run_steps(switched_on)
+    except StepNotPlayed as error:
+        recorder.error(error.text)
+        problem = ""
+        steps = error.number - 1
     if problem and hosts.driver.definition.real_vms:
         problem += console_tails(hosts.driver, (await hosts.snapshot()).client_errors)
     has_moves = any(may_move(step.action) for step in scenario.steps if step.action is not None)
@@ -297,7 +303,7 @@ async def _play(
             "the faults are undone after the verdict, but operations such as `fill_volume` are not. A VM that has "
             "failed too often needs `hvc online`, and one with a damaged disk needs a restore; see `hvc status`"
         )
-    problem = await end_steps(runner, recorder, len(scenario.steps), problem, watch=judged.watcher.poll)
+    problem = await end_steps(runner, recorder, steps, problem, watch=judged.watcher.poll)
     return await judged.conclude(has_waited=bool(problem))
 
 

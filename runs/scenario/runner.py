@@ -41,6 +41,14 @@ _MIGRATIONS: Final = Expectation(0.0, migration="live")
 """Makes a lab read its facts, which tell how each VM was moved or started, and when a role's resources changed."""
 
 
+class StepNotPlayed(Failure):
+    """The step `number` needs a process that does not reply, which says nothing about the cluster."""
+
+    def __init__(self, number: int, cause: Failure) -> None:
+        super().__init__(cause.status, f"step {number} could not be played: {cause.text}", cause.remedy)
+        self.number = number
+
+
 class ScenarioRunner:
     """Runs one scenario in one lab.
 
@@ -105,6 +113,8 @@ class ScenarioRunner:
             try:
                 await self._act(step.action, step, number)
             except Failure as error:
+                if error.status is Exit.UNREACHABLE:
+                    raise StepNotPlayed(number, error) from None
                 if error.status is not Exit.NOT_FOUND:
                     raise
                 return f"step {number}: {error.text}"

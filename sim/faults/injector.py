@@ -16,13 +16,11 @@ from model import operations as op
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
     US_PER_S,
-    GroupState,
     LunId,
     NodeId,
 )
 from model.cluster.votes import Voter
 from model.errors import Failure
-from model.formats.wording import listed
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import (
     BreakVm,
@@ -53,13 +51,14 @@ from model.scenario.faults import (
     ThawProcess,
     WipeNode,
 )
-from model.scenario.guest_aims import aimed_vms, running_members
+from model.scenario.guest_aims import aimed_vms, require_controllable, running_members, why_unbreakable
 from model.scenario.injection import NodeRoles, NoSuchRole, OwedRepairs, readmissions
 from model.scenario.replies import PollReply, RequestReply, unsent_reply
 from model.scenario.scenario import OK
 from model.scenario.targets import ALL_NODES, BUS, LEADER, TargetKind, is_domain, is_role
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
+from sim.checkers.lab_state import cluster_view
 from sim.checkers.time_limits import takeover_us
 
 from .lasting import lasting_faults
@@ -289,15 +288,13 @@ class FaultInjector:
 
     def _on_guests(self, fault: GuestFault) -> None:
         action = _POWER_ACTIONS[fault.kind]
-        cluster = self._world.definition
         leader = self.machine(LEADER)
+        view = cluster_view(self._world)
         with _finding_targets():
-            vms = aimed_vms(cluster, fault.vms, running_members(cluster, leader.view().groups), leader="")
-        groups = [group for group in leader.view().groups if group.name in vms]
-        down = [group.name for group in groups if group.state is not GroupState.ONLINE]
-        if down and not fault.IS_REPAIR:
-            raise NoSuchTarget(f"not running: {listed(down)}")
-        paused = {group.name for group in groups if group.paused}
+            vms = aimed_vms(view.definition, fault.vms, running_members(view), leader="")
+            if not fault.IS_REPAIR:
+                require_controllable(view, vms, resets=isinstance(fault, CutGuestPower))
+        paused = {group.name for group in view.groups if group.paused}
         for vm in vms:
             if isinstance(fault, CutGuestPower) or (vm in paused) is isinstance(fault, ResumeGuests):
                 self._effects += 1
@@ -306,9 +303,10 @@ class FaultInjector:
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.vms]
-        if not hosts:
-            raise NoSuchTarget(f"VM {vm} is not running on any node")
-        for machine in hosts:
+        reachable = [machine for machine in hosts if not machine.frozen]
+        if not reachable:
+            raise NoSuchTarget(why_unbreakable(vm, hosts[0].name if hosts else ""))
+        for machine in reachable:
             if not machine.vms[vm].injected.why_no_effect(how):
                 self._effects += 1
             machine.break_vm(vm, how)

@@ -50,9 +50,9 @@ class SimulatedCluster:
 
     def problems(self) -> list[str]:
         """Return the reasons why this cluster is not healthy. Clients are checked only if the nodes report none."""
-        found = health.problems(lab_state(self.world, {}))
+        found = health.reported_problems(lab_state(self.world, {}))
         if not found:
-            found = health.problems(checked_state(self.world, self._run_until))
+            found = health.reported_problems(checked_state(self.world, self._run_until))
         return [problem.text for problem in found]
 
     def observe(self, expect: Expectation | None = None) -> Observation:
@@ -67,7 +67,8 @@ class SimulatedCluster:
         if expect.served or expect.unserved:
             # One check decides both conditions, as in a running lab. A second would queue behind the next write.
             state = checked_state(self.world, self._run_until)
-            return replace(with_clients(seen, state), problems=tuple(found.text for found in health.problems(state)))
+            problems = tuple(found.text for found in health.reported_problems(state))
+            return replace(with_clients(seen, state), problems=problems)
         return replace(seen, problems=tuple(self.problems())) if expect.healthy else seen
 
     def _observe_nodes(self, expect: Expectation | None) -> Observation:

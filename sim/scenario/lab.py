@@ -12,7 +12,7 @@ from model.errors import Exit, Failure
 from model.lab.embedded import at_time_scale
 from model.lab.scenario_file import Scenario
 from model.scenario.actions import Action
-from model.scenario.faults import Fault, RepairAll, StartProcess, ThawProcess
+from model.scenario.faults import Fault, GuestFault, RepairAll, StartProcess, ThawProcess
 from model.scenario.injection import ROLE_TIMEOUT_S
 from model.scenario.scenario import Expectation, Observation
 from model.status.health import summarize
@@ -123,6 +123,8 @@ class SimulatedScenarioLab:
         world = self.world
         recorder = self.recorder
         self._wait_for_operations(action)
+        if isinstance(action, GuestFault) and world.last_reply() is None and not self._scenario.timed:
+            world.run_until(world.now + POLL_US)  # a running lab is polled first, and a request takes effect meanwhile
         end_us = self._deadline(0 if self._scenario.timed else ROLE_TIMEOUT_S)
         while True:
             before = world.fault_state()

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit, Failure
+from model.formats.junit import JunitOutcome
 from model.lab.scenario_file import Scenario, parse
 from model.values import replace
 from orchestrator.driver import compose
@@ -21,6 +22,7 @@ from orchestrator.driver.engine import PROJECT
 from orchestrator.launch import compose_project
 from orchestrator.scenario.lab import lab_for
 from orchestrator.scenario.run import CONTAINER_TIME_SCALE, run
+from runs.verdict.check import FAILED, INCONCLUSIVE
 from tests.conftest import nightly
 from tests.scenarios.files import find, read
 
@@ -72,6 +74,25 @@ async def test_scenario_passes_in_containers_and_leaves_no_docker_objects(
     if outcome.broken:
         pytest.fail("\n".join([outcome.broken, *messages]), pytrace=False)  # an assertion would truncate the output
     assert leftovers(messages) == set()
+
+
+@pytest.mark.parametrize(
+    ("steps", "outcome", "text"),
+    [
+        (
+            '{ do = "kill", target = "all" }, { do = "cut", target = "HyperV-1", links = "array" }',
+            INCONCLUSIVE,
+            "step 2 could not be played",
+        ),
+        ('{ do = "kill", target = "san" }, { do = "mask_lun", lun = 2 }', FAILED, "step 2: cannot change the mask"),
+    ],
+)
+async def test_step_that_needs_a_dead_container_gets_a_verdict(
+    steps: str, outcome: JunitOutcome, text: str, image: str, tmp_path: Path
+) -> None:
+    scenario = parse("dead", f'why = "a test"\nlab = {{ nodes = 2, vms = 1 }}\nstep = [{steps}]')
+    result = await run(scenario, tmp_path, image=image)
+    assert (result.verdict.outcome, text in result.broken) == (outcome, True), result.broken
 
 
 async def test_scenario_interrupted_during_startup_leaves_no_docker_objects(image: str, tmp_path: Path) -> None:

@@ -27,6 +27,11 @@ from tests.orchestrator.scenario.verdict import assert_passes
 from tests.support.hvc import Hvc
 
 STEPS = {
+    "power cut of all guests leaves out those of a dead host": """
+        { do = "add_vm", name = "Other", retry = true },
+        { remember = true, do = "kill", target = "owner of D1" },
+        { do = "power_cut", vms = ["all"], expect = { within_s = 90, served = "all", restarted = "Other" } },
+    """,
     "event stays logged after a restart": """
         { do = "kill", target = "HyperV-1", expect = { within_s = 30, node = "HyperV-1", state = "DOWN" } },
         { do = "kill", target = "all" },
@@ -854,6 +859,21 @@ def test_request_that_a_handover_cuts_off_violates_only_if_the_handover_is_slow(
         {{ do = "move", vm = "D1", to = "HyperV-3", expect = {{ within_s = 30, hold = true, served = "all" }} }},
     """
     assert [run(scenario(steps), seed).problem == "" for seed in range(1, 10)] == [holds] * 9
+
+
+@pytest.mark.parametrize(
+    ("steps", "problem"),
+    [
+        ('{ do = "pause_guests", vms = ["all"], expect = { within_s = 5, healthy = true } }', "D1 is paused"),
+        ('{ do = "freeze", target = "HyperV-1" }, { do = "break_vm", target = "D1" }', "HyperV-1, is frozen"),
+        (
+            '{ do = "move", vm = "D1", to = "HyperV-2", type = "quick" }, { do = "power_cut", vms = ["D1"] }',
+            "D1 is moving",
+        ),
+    ],
+)
+def test_step_fails_in_the_simulator_as_on_processes(steps: str, problem: str) -> None:
+    assert problem in run(scenario(steps)).problem
 
 
 def test_live_migration_does_not_hide_the_restart_before_it(monkeypatch: pytest.MonkeyPatch) -> None:

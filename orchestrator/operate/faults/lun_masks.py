@@ -46,10 +46,17 @@ async def _change_mask(observer: Observer, lun: int, initiators: Sequence[str], 
     from hvcluster.v1 import san_pb2
     from runtime.rpc import channels  # imports gRPC, which would slow down `hvc --help`
 
-    admin = observer.san_stub(await observer.san_address())
+    def refusal(reason: str = "the array is not responding") -> Failure:
+        return Failure(Exit.REFUSED, f"cannot change the mask of LUN {lun}: {reason}", "see `hvc status`")
+
+    address = (await observer.driver.addresses()).san
+    if address is None:
+        raise refusal()
+    admin = observer.san_stub(address)
     for initiator in initiators:
         request = san_pb2.LunMaskRequest(lun=lun, initiator=initiator)
         result = await channels.unary(admin.MaskLun if masked else admin.UnmaskLun, request, MASK_TIMEOUT_S)
-        if result.reply is None or not result.reply.ok:
-            reason = "the array is not responding" if result.reply is None else result.reply.text
-            raise Failure(Exit.REFUSED, f"cannot change the mask of LUN {lun}: {reason}", "see `hvc status`")
+        if result.reply is None:
+            raise refusal()
+        if not result.reply.ok:
+            raise refusal(result.reply.text)

@@ -7,11 +7,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from model import operations as op
-from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.scenario.faults import CutGuestPower, GuestFault, KillApplications, PauseGuests, ResumeGuests, SplitGuests
-from model.scenario.guest_aims import aimed_vms, default_members, running_members
+from model.scenario.guest_aims import aimed_vms, default_members, require_controllable, running_members
 from model.status.view import GroupView
 from model.values import replace
 from orchestrator.driver import chaos
@@ -36,10 +35,10 @@ async def floating_holder(observer: Observer) -> str:
 
 async def with_vm_names(observer: Observer, fault: GuestFault) -> GuestFault:
     """Return a fault with the names of its VMs in place of words such as "all". Raises Failure."""
-    snapshot = await observer.poll()
+    snapshot = await observer.poll_all()
     cluster = snapshot.definition
     # A split lasts, so it also applies to a guest that starts later.
-    members = default_members(cluster) if isinstance(fault, SplitGuests) else running_members(cluster, snapshot.groups)
+    members = default_members(cluster) if isinstance(fault, SplitGuests) else running_members(snapshot)
     return replace(fault, vms=aimed_vms(cluster, fault.vms, members, await floating_holder(observer)))
 
 
@@ -49,13 +48,13 @@ async def inject(observer: Observer, fault: GuestFault, boot_wait_s: float | Non
     After a power cut, wait `boot_wait_s` for the VMs; by default, until they have started.
     """
     fault = await with_vm_names(observer, fault)
-    snapshot = await observer.poll()
+    snapshot = await observer.poll_all()
     groups = [group for group in snapshot.groups if group.name in fault.vms]
     if not snapshot.quorum and fault.NEEDS_QUORUM:
         raise Failure(Exit.REFUSED, "the cluster has no quorum", "see `hvc status`")
     match fault:
         case PauseGuests():
-            _require_online(groups)
+            require_controllable(snapshot, fault.vms, resets=False)
             running = [group.name for group in groups if not group.paused]
             await together(_power(observer, vm, "pause") for vm in running)
             if not running:
@@ -68,7 +67,7 @@ async def inject(observer: Observer, fault: GuestFault, boot_wait_s: float | Non
         case SplitGuests():
             return await _split(observer, fault)
         case CutGuestPower():
-            _require_online(groups)
+            require_controllable(snapshot, fault.vms, resets=True)
             # A reset takes a turn through the cluster's database, so the guests are first halted directly.
             try:
                 await together(_halt(observer, group) for group in groups)
@@ -100,11 +99,6 @@ async def without_application(observer: Observer, vms: Sequence[str]) -> list[st
 
 async def _power(observer: Observer, vm: str, action: op.PowerAction, wait_s: float | None = None) -> None:
     await run(op.PowerVm(vm, action), Caller(observer, wait_s, no_progress))
-
-
-def _require_online(groups: Sequence[GroupView]) -> None:
-    if down := [group.name for group in groups if group.state is not GroupState.ONLINE]:
-        raise Failure(Exit.REFUSED, f"not running: {listed(down)}", "see `hvc status`")
 
 
 async def _split(observer: Observer, fault: SplitGuests) -> OperationResult:

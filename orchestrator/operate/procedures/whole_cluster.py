@@ -15,6 +15,7 @@ from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.operations.cluster import require_cluster
 from model.scenario.faults import HealLinks
+from model.status import health
 from model.status.redundancy import offline_note
 from model.status.unregistered import registration_note
 from orchestrator.driver.driver import Driver, LabMember
@@ -117,7 +118,10 @@ async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float)
     """Wait as `wait` does."""
     _check(timeout_s)
     if not vms:
-        return [(await until_lab_healthy(observer, timeout_s), [])]
+        snapshot = await until_lab_healthy(observer, timeout_s)
+        if lasting := snapshot.reported_problems():
+            raise Failure(Exit.REFUSED, f"stopped waiting for a healthy lab: {health.summarize(lasting)}")
+        return [(snapshot, [])]
     since_s = time.monotonic()
     by_cluster: dict[str, tuple[Driver, list[str]]] = {}
     for vm in vms:

@@ -32,3 +32,18 @@ def test_paused_guest_node_degrades_the_lab_and_the_printed_remedy_repairs_it(tm
         assert hvc("status", "--check", "--wait", "60").returncode == Exit.OK
     finally:
         hvc("down", "--purge")
+
+
+def test_wait_does_not_call_a_lab_with_a_paused_vm_healthy(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "lab.toml").write_text(patient((ROOT / "examples" / "labs" / "two-nodes.toml").read_text()))
+    try:
+        for command in (("up", "lab.toml"), ("guests", "pause", "all")):
+            done = hvc(*command)
+            assert done.returncode == Exit.OK, done.stderr
+        waited = hvc("wait")
+        assert (waited.returncode, "is paused" in waited.stderr) == (Exit.REFUSED, True), waited.stderr
+        assert hvc("guests", "resume", "all").returncode == Exit.OK
+        assert hvc("wait").returncode == Exit.OK
+    finally:
+        hvc("down", "--purge")
