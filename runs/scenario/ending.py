@@ -33,6 +33,8 @@ async def end_steps(
         return problem
     for number in runner.late_steps:
         recorder.note(f"step {number} was met only after its `within_s`, in the extra time that real processes get")
+    for number in runner.overdue_steps:
+        recorder.note(f"step {number} began later than its `at_s`, so its expectation says nothing about that time")
     await watch()  # the last step may have repaired a fault
     criteria = recorder.timeline.began.criteria
     has_new_fault = any(fault.began.at_s >= runner.expected_until_s for fault in recorder.timeline.faults.values())

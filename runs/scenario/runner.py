@@ -55,6 +55,7 @@ class ScenarioRunner:
     Attributes:
         no_effect: A note for each step whose fault changed nothing.
         late_steps: The numbers of the steps whose expectation was met only in the lab's extra time.
+        overdue_steps: The numbers of the steps whose `within_s` had passed since their `at_s` when they began.
         failed_step: The number of the step that has ended the run, or 0.
         not_recovered: For each cluster, the problems that `recover` has accepted, and why.
         expected_until_s: Until when the steps have said what the faults must do, on the lab's clock.
@@ -63,6 +64,7 @@ class ScenarioRunner:
     def __init__(self, scenario: Scenario, lab: ScenarioLab) -> None:
         self.no_effect: list[str] = []
         self.late_steps: list[int] = []
+        self.overdue_steps: list[int] = []
         self.failed_step = 0
         self.not_recovered: dict[str, list[str]] = {}
         self.expected_until_s = math.inf if scenario.timed else -math.inf
@@ -101,7 +103,10 @@ class ScenarioRunner:
         if number == 1 and not self._scenario.timed:
             self._remembered = await self._lab.observe()
         if step.at_us is not None:
-            await self._sleep_until(round(started_s * US_PER_S + step.at_us * self._lab.time_scale))
+            due_us = round(started_s * US_PER_S + step.at_us * self._lab.time_scale)
+            if step.expect is not None and self._now_us() > due_us + self._duration_us(step.expect.within_s):
+                self.overdue_steps.append(number)
+            await self._sleep_until(due_us)
         return await self.step(step, number)
 
     async def step(self, step: ScenarioStep, number: int = 1) -> str:

@@ -248,6 +248,8 @@ class FaultInjector:
                 raise AssertionError(f"the simulator has no handler for {fault.category}")
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
+        if isinstance(fault, ProcessFault | WipeNode):
+            self._world.start_now(machine)  # otherwise its first start would undo the fault
         match fault:
             case KillProcess(at_effect=0):
                 machine.kill()

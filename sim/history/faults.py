@@ -19,6 +19,8 @@ def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized:
     definition = world.definition
     nodes = {machine.name: machine for machine in world.machines.values()}
     for name, state in stopped_processes(world).items():
+        if name in world.not_yet_started:
+            continue
         fault = VisibleFault.of(definition, FreezeProcess(name) if state == "frozen" else KillProcess(name))
         yield nested_node_fault(fault) if cluster.number != HOSTS and name in nodes else fault
     for rule in world.link_table.rules:

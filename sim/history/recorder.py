@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
+from model.formats.wording import listed
 from model.scenario.actions import Action
 from model.scenario.faults import KillProcess
 from model.scenario.injection import GroupStop
@@ -139,6 +140,16 @@ class SimulatedRecorder(Recorder):
             self._poll()
         else:
             self._watch_faults()
+
+    def require_started_clients(self) -> None:
+        """Make a run with a limit for downtime inconclusive if a VM has yet to start, and so has no client."""
+        criteria = self.timeline.began.criteria
+        if criteria is None or not criteria.max_downtime_s:
+            return
+        for cluster, names in zip(self.clusters, self._unmeasured(), strict=True):
+            groups = {name: cluster.state.cluster.group(name) for name in names}
+            if starting := [name for name, group in groups.items() if group is None or group.desired_online]:
+                self.error(f"no downtime is measured before the first start of {listed(starting)}; raise `at_s`")
 
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}

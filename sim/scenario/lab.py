@@ -138,6 +138,8 @@ class SimulatedScenarioLab:
                     raise Failure(Exit.NOT_FOUND, str(error)) from None
             world.run_until(world.now + POLL_US)
         changed = world.fault_state() != before
+        if isinstance(action, Fault) and self._scenario.timed and recorder is not None:
+            recorder.require_started_clients()
         if isinstance(action, StartProcess | ThawProcess | RepairAll):
             self._repaired_too_soon |= doomed - self._doomed_processes()
         self._wait_for_operations(None)

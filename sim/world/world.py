@@ -28,6 +28,7 @@ class World(Datacenter):
         super().__init__(definition, seed)
         self.machines: dict[NodeId, Machine] = {}
         self.hosts = self.machines
+        self.not_yet_started: set[str] = set()
         self.watcher = self.watch()
         self.network = SimulatedNetwork(self, self.machines)
         self.array = SimArray(self)
@@ -45,5 +46,12 @@ class World(Datacenter):
         """Start the array, then each node within the next 100 ms."""
         self.array.start()
         for machine in self.machines.values():
-            self.after(self.random.randrange(100_000), machine.start)
+            self.not_yet_started.add(machine.name)
+            self.after(self.random.randrange(100_000), self.start_now, machine)
         self.clients.start()
+
+    def start_now(self, machine: Machine) -> None:
+        """Start a node for the first time, unless that has happened."""
+        if machine.name in self.not_yet_started:
+            self.not_yet_started.remove(machine.name)
+            machine.start()

@@ -876,6 +876,39 @@ def test_step_fails_in_the_simulator_as_on_processes(steps: str, problem: str) -
     assert problem in run(scenario(steps)).problem
 
 
+@pytest.mark.parametrize("fault", ["kill", "freeze"])
+def test_fault_at_the_first_moment_takes_effect_and_is_the_only_one(fault: str) -> None:
+    verdict = simulated(f"""
+        lab = {{ nodes = 3, vms = 1 }}
+        step = [
+            {{ at_s = 0, do = "{fault}", target = "HyperV-1" }},
+            {{ at_s = 60, expect = {{ within_s = 5, hold = true, node = "HyperV-1", state = "DOWN" }} }},
+        ]
+    """)
+    assert verdict.problems == []
+    assert [found.began.text for found in verdict.timeline.faults.values()] == [f"{fault} HyperV-1"]
+
+
+@pytest.mark.parametrize(("at_s", "outcome"), [(0, INCONCLUSIVE), (30, FAILED)])
+def test_limit_for_downtime_does_not_pass_if_the_fault_precedes_the_first_start(
+    at_s: int, outcome: JunitOutcome
+) -> None:
+    verdict = simulated(f"""
+        verdict = {{ max_downtime_s = 1 }}
+        lab = {{ nodes = 3, vms = 1 }}
+        step = [{{ at_s = {at_s}, do = "kill", target = "all", wait_s = 60 }}]
+    """)
+    assert verdict.outcome is outcome
+
+
+def test_expectation_that_begins_after_its_time_gets_a_note() -> None:
+    verdict = simulated("""
+        lab = { nodes = 3, vms = 1 }
+        step = [{ at_s = 30, wait_s = 60 }, { at_s = 33, expect = { within_s = 1, served = "all" } }]
+    """)
+    assert any(note.startswith("step 2 began later than its `at_s`") for note in verdict.timeline.notes)
+
+
 def test_live_migration_does_not_hide_the_restart_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
     inject = SimulatedScenarioLab.inject
 
