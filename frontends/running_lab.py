@@ -29,6 +29,8 @@ from model.scenario.link_changes import cuts_of
 from model.scenario.targets import ARRAY, BUS, WITNESS
 from model.storage.volume_resource import DOWN_STATES
 from model.values import replace
+from orchestrator.driver.applied_lab import applied_lab
+from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -108,14 +110,21 @@ def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
     return replace(lab, assumptions=(*lab.assumptions, Assumption(text)))
 
 
-def design_of(snapshots: Sequence[Snapshot]) -> AssessedDesign:
+def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     """Assess a healthy lab for a chaos run, given a snapshot of each of its clusters. Raises Failure."""
     from analysis.assess.chaos import assessed_design
 
     hosts, start = running_lab(snapshots[0])
     nested = [running_lab(snapshot)[0] for snapshot in snapshots[1:]]
+    lab = combine_labs(hosts, nested)
     ignored = [key for key in snapshots[0].definition.omitted_keys if key != "[[assumption]]"]
-    return assessed_design(combine_labs(hosts, nested), start, ignored)
+    if not ignored:
+        return assessed_design(lab, start)
+    described = applied_lab(driver)
+    if described is None:
+        unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores"
+        return replace(assessed_design(lab, start), unknown=unknown)
+    return assessed_design(lab, start, described)
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:

@@ -23,6 +23,7 @@ from .cases import catalogue_of
 from .conditions import make_leader, take_vote
 from .result import Assessment, CaseResult, FailureCase, FailureKind, PlacementScope, Verdict, VmFate
 from .start_state import StartState
+from .trial import NoQuorum
 
 _PREDICTIONS = {
     Verdict.SURVIVES: Prediction.SURVIVES,
@@ -32,19 +33,21 @@ _PREDICTIONS = {
 }
 
 
-def assessed_design(lab: Lab, start: StartState | None = None, ignored_keys: Sequence[str] = ()) -> AssessedDesign:
+def assessed_design(lab: Lab, start: StartState | None = None, described: Lab | None = None) -> AssessedDesign:
     """Assess the single failures of a lab for a chaos run.
 
     Args:
         lab: The lab, with each group's `owner` set to where it runs.
         start: The rest of a running lab's state.
-        ignored_keys: The keys of the lab file that could change a verdict, but that the running lab ignores.
+        described: The lab of the lab file, if that has keys which a running lab ignores.
 
     Raises:
         NoQuorum: The cluster has no quorum to begin with.
     """
     assessment = engine.assess(lab, start=start, with_scope=True)
     weak = acceptance.weaknesses(assessment)
+    if described is not None and described.pool is not None:  # the real cluster has no paths to an array
+        weak = [result for result in weak if result.case.first.kind is not FailureKind.PATH]
     accepted = [result for result in weak if acceptance.is_accepted(lab, result.case)]
     unaccepted = [result for result in weak if result not in accepted]
     advice = _advice_by_case(lab, assessment if start is None else engine.assess(lab)) if unaccepted else {}
@@ -57,15 +60,40 @@ def assessed_design(lab: Lab, start: StartState | None = None, ignored_keys: Seq
     for result in assessment.results:
         if result.case.first.kind is FailureKind.HOST and result.survives and result.worst.with_fate(VmFate.RESTARTED):
             hosts[result.case.target] = failure(result)
-    unknown = f"the lab file sets {listed(ignored_keys)}, which a running lab ignores" if ignored_keys else ""
-    return AssessedDesign(
+    design = AssessedDesign(
         weaknesses=tuple(map(failure, unaccepted)),
         accepted=tuple(map(failure, accepted)),
         hosts=hosts,
         needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
-        unknown=unknown,
         notes=tuple(acceptance.unknown_names(lab)),
     )
+    return design if described is None else _with_ignored_keys(design, described)
+
+
+def _with_ignored_keys(design: AssessedDesign, described: Lab) -> AssessedDesign:
+    """Add the weaknesses that only the lab file has. No fault shows them, because a running lab lacks the cause."""
+    keys = f"the lab file sets {listed(described.definition('').omitted_keys)}, which a running lab ignores"
+    try:
+        assessment = engine.assess(described)
+    except NoQuorum:
+        return replace(design, unknown=f"{keys}, and with which the cluster has no quorum")
+    if down := [vm.name for vm in assessment.already_down]:
+        return replace(design, unknown=f"{keys}, and with which {listed(down)} cannot run")
+    known = {failure.name for failure in (*design.weaknesses, *design.accepted)}
+    unaccepted = []
+    accepted = list(design.accepted)
+    for result in acceptance.weaknesses(assessment):
+        name = str(result.case)
+        if name in known:
+            continue
+        if acceptance.is_accepted(described, result.case):
+            accepted.append(AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
+        else:
+            unaccepted.append(name)
+    design = replace(design, accepted=tuple(accepted))
+    if unaccepted:
+        return replace(design, unknown=f"{keys}, and with which it is not known to survive {listed(unaccepted)}")
+    return replace(design, notes=(*design.notes, f"{keys}; only `hvc assess` has checked the design with that"))
 
 
 def _depends_on_placement(result: CaseResult) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Final
@@ -93,8 +93,13 @@ def format_html(
     advice: Advice | None = None,
     headroom: Headroom | None = None,
     rates: Rates | None = DEFAULT_RATES,
+    *,
+    accepted: Sequence[str] = (),
 ) -> str:
-    """Return the page. With `rates` set to None, it has no yearly downtime, which needs all single failures."""
+    """Return the page. With `rates` set to None, it has no yearly downtime, which needs all single failures.
+
+    `accepted` has the names of the weaknesses that the lab file accepts.
+    """
     rows = rows_of(assessment)
     today = _score_bar("Today", assessment, rates)
     scores = [today]
@@ -112,6 +117,7 @@ def format_html(
         version=assessment.profile.removeprefix("ws").replace("r2", " R2"),
         summary=_summary(assessment),
         scores=scores,
+        accepted=accepted,
         rows=rows,
         table=zip(rows.shown, cells, strict=True),
         advice=advice,

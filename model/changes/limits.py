@@ -25,7 +25,6 @@ FIXED: Final = {
     "cluster.time_scale": _TIMES,
     "cluster.bare": "it says how the lab began; `hvc add cluster` and `hvc remove cluster` change that later",
     "node.id": "a host's votes and keys belong to its id",
-    "san.paths": "the hosts' paths to the array are set up when the lab is created",
     "san.aptpl": "the array's reservations were made with the earlier setting",
     "cluster_network": _NETWORKS,
     "cluster_network.adapter": _NETWORKS,
@@ -55,6 +54,7 @@ SWITCH: Final = "switch"
 _RESTARTS: Final = {
     "buses": (WHOLE_LAB,),
     "network": (WHOLE_LAB,),
+    "san.paths": (WHOLE_LAB,),
     "san.ports": (WHOLE_LAB,),
     "witness.port": (WHOLE_LAB,),
     "witness.account": (WHOLE_LAB,),

@@ -565,6 +565,11 @@ def resiliency_us(p: Properties, own_ms: int | None) -> int:
     return int((p.resiliency_default_period_ms if own_ms is None else own_ms) * p.time_scale * US_PER_MS)
 
 
+def failover_threshold(properties: Properties, nodes: int) -> int:
+    """Return how often a group or volume may fail over within the failover period, in a cluster of `nodes`."""
+    return properties.failover_threshold if properties.failover_threshold >= 0 else max(1, nodes - 1)
+
+
 def with_values(properties: Properties, values: Mapping[str, int | float | bool | str]) -> Properties:
     """Return a copy with some values replaced. Raises KeyError for an unknown name."""
     known = {field.name for field in fields(properties)}

@@ -25,7 +25,6 @@ TEMPLATE: Final = """\
 name = "{name}"           # up to 15 characters; labs with different names can run side by side
 profile = "ws2012r2"       # ws2008r2 ws2012 ws2012r2 ws2016 ws2019 ws2022 ws2025: sets behaviour and defaults
 timing = "lab"             # "windows": real timings; "lab": ten times faster, with connection-loss detection
-accepted_failures = ["path A"]  # the array has one path; `paths = 2` in [san] gives it a second
 # time_scale = 0.1         # multiplies every duration, 0.01 to 10; 1.0 is real time
 
 # Write cluster properties in snake case with a unit, or as in Windows: SameSubnetThreshold = 10.
@@ -70,8 +69,8 @@ kind = "auto"              # "mosquitto", "embedded", or "auto" to use Mosquitto
 # ports = [1883, 1884]
 
 [san]
-# paths = 2                # number of array ports; every node has one path to each
-# ports = [3260]
+paths = 2                  # number of array ports; every node has one path to each
+# ports = [3260, 3261]
 
 [network]
 # bind = "127.0.0.1"       # the address that all processes listen on
@@ -94,11 +93,10 @@ def render_sized(name: str, file: str, *, nodes: int, vms: int, sites: int) -> s
 name = "{name}"
 profile = "ws2022"
 timing = "lab"             # "windows": real timings; "lab": ten times faster, with connection-loss detection
-accepted_failures = ["path A"]  # the array has one path; `paths = 2` in [san] gives it a second
 # memory_reserve_mb = 4096 # the memory that each host keeps for itself; 2048 by default
 """
     site_names = [f"Site-{number}" for number in range(1, sites + 1)] if sites > 1 else []
-    return "\n".join([head, *_nodes(nodes, site_names), *_witness(site_names), *_vms(vms)])
+    return "\n".join([head, *_nodes(nodes, site_names), *_witness(site_names), _array(site_names), *_vms(vms)])
 
 
 def _nodes(count: int, sites: list[str]) -> Iterator[str]:
@@ -108,12 +106,19 @@ def _nodes(count: int, sites: list[str]) -> Iterator[str]:
 
 
 def _witness(sites: list[str]) -> Iterator[str]:
-    """Yield a disk witness for a single site. Several sites get a file share witness and a replicated array."""
+    """Yield a disk witness for a single site. Several sites get a file share witness."""
     if sites:
         yield '[witness]\nkind = "file-share"\n# site = "Site-1"          # the default is outside all sites\n'
-        yield f"[san]\nsites = {format_value(sites)}  # each site has a synchronous copy of the array\n"
+
     else:
         yield '[witness]\nlun = 1\n\n[[lun]]\nid = 1\nsize = "64 MiB"\n'
+
+
+def _array(sites: list[str]) -> str:
+    text = "[san]\npaths = 2                  # each host has two paths to the array\n"
+    if sites:
+        text += f"sites = {format_value(sites)}  # each site has a synchronous copy of the array\n"
+    return text
 
 
 def _vms(count: int) -> Iterator[str]:

@@ -72,7 +72,7 @@ class ChaosResult:
 
 
 class ChaosRun:
-    """One run. `assess` returns the design for a snapshot of each cluster. It may take long, and runs in a thread.
+    """One run. `assess` returns the design, given a snapshot of each cluster. It may take long, and runs in a thread.
 
     Attributes:
         stop: Set it to end the faults early. The run still repairs them and gives its verdict.
@@ -84,7 +84,7 @@ class ChaosRun:
         driver: Driver,
         options: ChaosOptions,
         progress: Callable[[str], None],
-        assess: Callable[[Sequence[Snapshot]], AssessedDesign],
+        assess: Callable[[Driver, Sequence[Snapshot]], AssessedDesign],
     ) -> None:
         self._assess = assess
         self.stop = asyncio.Event()
@@ -123,7 +123,7 @@ class ChaosRun:
             )
         if options.covers_design:
             with waiting_for("the lab to be assessed"):
-                options = replace(options, design=await asyncio.to_thread(self._assess, start))
+                options = replace(options, design=await asyncio.to_thread(self._assess, self._driver, start))
         recorder = self._recorder(clusters, options.judged_criteria())
         schedule = FaultSchedule([snapshot.definition for snapshot in start], recorder.clock)
         healthy_s = await healthy_limit_s(clusters)

@@ -164,7 +164,7 @@ class AppliedLab(Value, kw_only=True):
         lab = self.process_lab
         found = {HOSTS: _definition(initial[HOSTS], lab, self.version.lab)}
         for nested in lab.nested:
-            found[nested.name] = replace(initial[nested.name], domain=nested.domain)
+            found[nested.name] = replace(initial[nested.name], domain=nested.domain, paths=nested.paths)
         return found
 
 
@@ -175,6 +175,7 @@ def _definition(initial: ClusterDefinition, lab: Lab, applied: Lab) -> ClusterDe
     return replace(
         initial,
         nodes=tuple(known.get(node.id) or replace(node.definition(), outside=True) for node in lab.nodes),
+        paths=lab.paths,
         domain=described.domain,
         array_sites=described.array_sites,
         witness_site=described.witness_site,

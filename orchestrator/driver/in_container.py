@@ -71,7 +71,8 @@ class InContainer:
         self.link_store = LinkStore()
         self.host_data = HostData(lambda: self.record.windows)
         self._switch_ports = SwitchPorts()
-        self.record = project_record.load(definition.parent)
+        self.folder = definition.parent
+        self.record = project_record.load(self.folder)
         self.initial_definition = self.record.cluster
 
     @property

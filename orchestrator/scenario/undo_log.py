@@ -35,7 +35,11 @@ class UndoLog:
                 change = AttackChange(AttackChangeKind.LINKS, describe_action(action), self._nested, links=links)
                 await self._claim.record(change)
             case Fault() | Submit(op.Stop() | op.Shutdown() | op.Pause()):
-                await self._record_repair(action)
+                await self._record_repair(action, action.repair())
+            case Submit(op.SetNode(name, weight=0)):
+                snapshot = await self._observer.poll_all()
+                if any(node.name == name and node.weight for node in snapshot.nodes):
+                    await self._record_repair(action, Submit(op.SetNode(name, weight=1)))
             case Submit(op.SetCluster() as operation):
                 properties = (await self._observer.poll_all()).properties
                 for name, value in operation.properties().items():
@@ -55,9 +59,9 @@ class UndoLog:
         """Forget the run's link faults, after the links were put back as they were before it."""
         await self._claim.forget(lambda change: change.nested == self._nested and change.kind is AttackChangeKind.LINKS)
 
-    async def _record_repair(self, action: Action) -> None:
+    async def _record_repair(self, action: Action, undoing: Action | None) -> None:
         text = f"{action.category} {action.names(op.Ref.NODE)[0]}" if isinstance(action, Submit) else ""
-        for repair in self._parts(action.repair()):
+        for repair in self._parts(undoing):
             kind = AttackChangeKind.STORED if isinstance(repair, Fault) else AttackChangeKind.OPERATION
             kind = AttackChangeKind.PROCESS if isinstance(repair, ProcessFault) else kind
             step = json.dumps(keys_of(repair))
@@ -73,6 +77,8 @@ class UndoLog:
                 return repair.target == action.target and repair != action.repair()
             case Submit(op.Resume(name)):
                 return repair == Submit(op.Resume(name))
+            case Submit(op.SetNode(name, weight=1)):
+                return repair == Submit(op.SetNode(name, weight=1))
             case Submit(op.SetCluster() as operation) if change.kind is AttackChangeKind.PROPERTY:
                 return operation.properties().get(change.target) == change.original
             case _:

@@ -83,7 +83,6 @@ class Attacker:
         self._recovery_s = recovery_s
         self._has_missed_failover = False
         self._first_hosts = first_hosts
-        self._is_misplaced = False
         self._reset_at: dict[str, int] = {}  # each group's fencing token when its failure counts were last reset
 
     @property
@@ -93,13 +92,13 @@ class Attacker:
     @property
     def may_continue(self) -> bool:
         """False once the run is stopped, or a round has gone wrong."""
-        has_failed = self.is_unrecovered or self._has_harmed_application or self._is_misplaced
+        has_failed = self.is_unrecovered or self._has_harmed_application
         return not (has_failed or self._stop.is_set() or self._timeline.errors)
 
     async def run(self, rounds: Iterable[AttackRound], seconds: float, *, fails_back: bool = False) -> None:
         """Play rounds for some time on the run's clock, or until one goes wrong.
 
-        With `fails_back`, each round begins with the groups on their first hosts.
+        With `fails_back`, the groups return to their first hosts before each round, and after the last one.
         """
         until_s = self._clock.now_s() + seconds
         for number, attack_round in enumerate(rounds):
@@ -116,6 +115,11 @@ class Attacker:
                     await self._play(attack_round)
             except Failure as error:
                 self._recorder.error(error.text)
+        if fails_back and not self._has_missed_failover:
+            try:
+                await self.fail_back()
+            except Failure as error:
+                self._recorder.error(error.text)
 
     async def _reset_failure_counts(self) -> None:
         """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""
@@ -127,7 +131,7 @@ class Attacker:
                     await self.perform(number, Submit(op.Online(group.name, "group"), retry=True))
 
     async def fail_back(self) -> None:
-        """Move the hosts' groups back to where the run found them. If that fails, no further fault follows."""
+        """Move the hosts' groups back to where the run found them. If that fails, the run cannot pass."""
         misplaced = await self._misplaced_groups()
         if not misplaced or not self.may_continue:
             return
@@ -141,11 +145,20 @@ class Attacker:
                 for group, host in misplaced.items():
                     await self.perform(HOSTS, Submit(op.Move(group, host, move_type, ignore_locked=True), retry=True))
                 misplaced = await self._misplaced_groups()
+        if misplaced:
+            await self._move_offline(misplaced)
         self._recorder.end_fault(fault)
         await self.recover()
-        if misplaced:
-            self._is_misplaced = True
-            self._recorder.note(f"{listed(list(misplaced))} could not be moved back, so no further fault followed")
+        if misplaced := await self._misplaced_groups():
+            self._recorder.error(f"{listed(list(misplaced))} could not be moved back, so no further fault followed")
+
+    async def _move_offline(self, hosts: Mapping[str, str]) -> None:
+        """Stop, move and start groups together, because each may need the place of another."""
+        operations: list[op.Operation] = [op.Offline(group, "group") for group in hosts]
+        operations += [op.Move(group, host, ignore_locked=True) for group, host in hosts.items()]
+        operations += [op.Online(group, "group") for group in hosts]
+        for operation in operations:
+            await self.perform(HOSTS, Submit(operation, retry=True))
 
     async def _misplaced_groups(self) -> dict[str, str]:
         """Return the first host of each running group that is on another now."""

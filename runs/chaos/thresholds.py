@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from model import operations as op
-from model.cluster.properties import Properties
+from model.cluster.properties import Properties, failover_threshold
 from model.errors import Exit, Failure
 from model.scenario.actions import Submit
 from runs.recording.recorder import Recorder
@@ -25,8 +25,7 @@ RELAXED_FAILOVERS: Final = 20
 def relaxed_values(properties: Properties, nodes: int) -> dict[str, int]:
     """Return the properties that a cluster of `nodes` needs changed."""
     values = {}
-    own = properties.failover_threshold if properties.failover_threshold >= 0 else nodes - 1
-    if own < RELAXED_FAILOVERS:
+    if failover_threshold(properties, nodes) < RELAXED_FAILOVERS:
         values["failover_threshold"] = RELAXED_FAILOVERS
     if properties.quarantine_threshold:
         values["quarantine_threshold"] = 0

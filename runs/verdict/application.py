@@ -55,8 +55,6 @@ def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> 
     groups: dict[tuple[str, str], list[ApplicationWrite]] = {}
     seen: set[int] = set()
     for finding in application.findings:
-        if not finding.is_complete:
-            continue
         for value in sorted(set(finding.lost) - seen):
             write = application.writes[value]
             groups.setdefault((write.endpoint, _when(timeline, write, finding)), []).append(write)
@@ -73,7 +71,7 @@ def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> 
 def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
     writes = count(len(application.acknowledged), "acknowledged write")
     if lost := application.lost:
-        first = next(finding for finding in application.findings if finding.is_complete and finding.lost)
+        first = next(finding for finding in application.findings if finding.lost)
         moments = Counter(_when(timeline, application.writes[value], first) for value in first.lost)
         period = Gap(min(application.writes[value].at_s for value in lost), first.read.at_s)
         text = f"{len(lost):,} of {writes} are lost; they were acknowledged {listed(list(moments))}"

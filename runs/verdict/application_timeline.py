@@ -23,7 +23,7 @@ class ReadFinding:
     """What a read shows.
 
     Attributes:
-        lost: The acknowledged values that the serving leader lacks or, if that is unknown, that no endpoint has.
+        lost: The acknowledged values that the serving leader lacks or, if that is unknown, that a complete read lacks.
         lacking: For each endpoint, how many values it lacks that another one has.
         invented: The values that were never sent.
         is_complete: Whether enough endpoints have answered.
@@ -90,14 +90,19 @@ class ApplicationTimeline:
         """Compare a read with the writes so far."""
         stored = {endpoint: set(values) for endpoint, values in read.values.items()}
         anywhere = set[int]().union(*stored.values())
-        # A deposed leader may still show values that the cluster has given up.
-        served = stored.get(self._serving_leader(), anywhere)
+        is_complete = self._has_enough_readers(stored.keys())
+        leader = self._serving_leader()
+        lost: set[int] = set()
+        if leader in stored:  # a deposed leader may still show values that the cluster has given up, or never return
+            lost = self.acknowledged - stored[leader]
+        elif is_complete and stored:
+            lost = self.acknowledged - anywhere
         return ReadFinding(
             read,
-            lost=tuple(sorted(self.acknowledged - served)) if stored else (),
+            lost=tuple(sorted(lost)),
             lacking={endpoint: len(anywhere - values) for endpoint, values in stored.items() if values != anywhere},
             invented=tuple(sorted(anywhere - self.writes.keys())),
-            is_complete=self._has_enough_readers(stored.keys()),
+            is_complete=is_complete,
         )
 
     def _serving_leader(self) -> str:
@@ -135,12 +140,8 @@ class ApplicationTimeline:
 
     @property
     def lost(self) -> set[int]:
-        """The acknowledged values that some complete read did not find."""
-        found: set[int] = set()
-        for finding in self.findings:
-            if finding.is_complete:
-                found.update(finding.lost)
-        return found
+        """The acknowledged values that some read has shown to be lost."""
+        return set[int]().union(*(finding.lost for finding in self.findings))
 
     @property
     def successive_leaders(self) -> list[str]:

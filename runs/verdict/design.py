@@ -49,7 +49,7 @@ def check_design(timeline: RunTimeline, design: DesignAssessed) -> CheckResult:
     if untried := [name for name in design.failures if name not in tried_names]:
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, f"the run ended before {listed(untried)}", "run it again"))
     if design.unknown:
-        remedy = "see `hvc assess FILE`; to test the lab as it runs, remove those keys, or choose faults with --kind"
+        remedy = "see `hvc assess FILE`; or accept the weakness, remove those keys, or choose faults with --kind"
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, design.unknown, remedy))
     if problems:
         return worst_of(problems)

@@ -28,7 +28,8 @@ from tests.clients import plugin_runs
 from tests.support.client_lab import client_lab
 
 LAB = """
-cluster = { name = "JUDGED", timing = "lab", accepted_failures = ["path A"] }
+cluster = { name = "JUDGED", timing = "lab" }
+san = { paths = 2 }
 properties = { failover_threshold = 100 }
 node = [{ name = "HyperV-1" }, { name = "HyperV-2" }, { name = "HyperV-3" }]
 lun = [{ id = 1, size = "64 MiB" }, { id = 2, size = "64 MiB" }]

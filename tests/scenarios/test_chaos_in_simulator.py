@@ -15,6 +15,7 @@ from runs.verdict.availability import RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.design import MAINTENANCE, SURVIVES
 from runs.verdict.judge import RunVerdict
+from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines
 from sim.scenario.chaos import run_chaos
 from tests.analysis.assess.designs import DISK, SHARE, design
@@ -115,6 +116,17 @@ def test_weakness_that_does_no_harm_or_cannot_be_injected_is_inconclusive(fault:
     verdict = run_chaos(lab, replace(SHORT, design=wrong))
     assert verdict.outcome is INCONCLUSIVE
     assert (verdict.problems[0].name, text in verdict.problems[0].text) == (SURVIVES, True)
+
+
+@pytest.mark.search
+def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
+    lab, _ = DEFECTS["two VMs overflow their other owner"]
+    lab = replace(lab, accepted_failures=("host H1", "drain H1"))
+    lab = replace(lab, vms=(*lab.vms, design(["", "", ""], ["", "", 'owner = "H3"']).vms[2]))
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001))
+    assert verdict.problems == []
+    hosts = {vm: condition.host for vm, condition in verdict.timeline.clusters[HOSTS].conditions.items()}
+    assert hosts == {"V1": "H1", "V2": "H1", "V3": "H3"}
 
 
 def test_refused_move_fails_a_run_that_does_not_cover_the_design() -> None:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import os
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from runtime.process import python_child
-from tests.docker import engine
-from tools.bench.harness import BenchRun, Unavailable, entry, option, progress, random_seed
+from tools.bench.chaos_runs import ChaosRuns
+from tools.bench.harness import BenchRun, entry, option, progress, random_seed
 
 LABS: Final = ("two-nodes", "guest-cluster", "two-sites")
 
@@ -27,50 +24,22 @@ LABS: Final = ("two-nodes", "guest-cluster", "two-sites")
 async def command(
     run: BenchRun, runs: int, parallel: int, minutes: float, compose: bool, seed: int, logs: Path | None
 ) -> None:
-    if compose and (reason := engine.missing()):
-        raise Unavailable(f"needs a Docker engine with Compose v2, but {reason}")
-    slots = asyncio.Semaphore(parallel)
-    starting = asyncio.Lock()  # two projects that start at once would find the same free ports
+    chaos = ChaosRuns(parallel, compose=compose)
 
     async def attack(number: int) -> None:
         lab = LABS[number % len(LABS)]
         name = f"{lab}-{seed + number}"
         folder = ((logs or run.folder) / name).absolute()
         folder.mkdir(parents=True)
-        where = ("--compose", f"--project=hvc-{name}") if compose else ()
-        async with slots:
-            try:
-                async with starting:
-                    await _hvc(folder, "up", lab, *where)
-                output = await _hvc(
-                    folder, "chaos", "--json", f"--seed={seed + number}", f"--minutes={minutes}", *where
-                )
-            finally:
-                await asyncio.shield(_hvc(folder, "down", "--purge", *where))
-        _record(run, name, output)
+        _record(run, name, await chaos.verdict(folder, lab, f"--seed={seed + number}", f"--minutes={minutes}"))
 
     await asyncio.gather(*map(attack, range(runs)))
 
 
-async def _hvc(folder: Path, *arguments: str) -> bytes:
-    """Run `hvc` with its state in a folder, and return its output. Its progress goes to hvc.log there."""
-    environment = {**os.environ, "XDG_STATE_HOME": str(folder)}
-    with (folder / "hvc.log").open("a") as log:
-        process = await asyncio.create_subprocess_exec(
-            *python_child.hvc(*arguments), cwd=folder, env=environment, stdout=asyncio.subprocess.PIPE, stderr=log
-        )
-    try:
-        return (await process.communicate())[0]
-    finally:
-        if process.returncode is None:
-            process.kill()
-
-
-def _record(run: BenchRun, name: str, output: bytes) -> None:
-    if not output:
+def _record(run: BenchRun, name: str, verdict: dict[str, Any] | None) -> None:
+    if verdict is None:
         run.check(False, f"{name}: there is no verdict; see hvc.log under --logs")
         return
-    verdict = json.loads(output)
     progress(f"{name}: {verdict['headline']}")
     writes = sum(client["acknowledged"] for client in verdict["clients"].values())
     run.record(name, outcome=verdict["outcome"], faults=len(verdict["faults"]), writes=writes)

@@ -159,7 +159,8 @@ def assess(
     if html is not None:
         from analysis.assess.html_report import format_html
 
-        html.write_text(format_html(assessment, advice, headroom, rates), encoding="utf-8", newline="\n")
+        page = format_html(assessment, advice, headroom, rates, accepted=acceptance.accepted_names(lab, assessment))
+        html.write_text(page, encoding="utf-8", newline="\n")
         progress(f"wrote {html}")
     return _check(lab, assessment, required)
 

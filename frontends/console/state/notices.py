@@ -60,13 +60,13 @@ def notices(lab: LiveLab) -> list[Notice]:
     cluster = _bare_hosts(lab, state) if lab.scene["cluster"]["bare"] else _quorum(lab, state)
     found = [*_processes(lab), *cluster, *_nodes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
     explained = _explained_subjects(lab, state)
-    rest = [problem for problem in health.problems(state) if problem.subject not in explained]
+    rest = [problem for problem in health.reported_problems(state) if problem.subject not in explained]
     if rest and health.verdict(state) is not health.Health.DOWN:
         found.append(_other_problems(lab, rest))
     for nested in lab.nested.values():
         if nested.lab_state is None:
             continue
-        problems = [problem.text for problem in health.problems(nested.lab_state)]
+        problems = [problem.text for problem in health.reported_problems(nested.lab_state)]
         if problems:
             headline = f"Guest cluster {nested.definition.name} is not healthy:"
             text = nested.retarget(health.summarize(problems, MAX_NAMES))

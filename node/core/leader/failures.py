@@ -14,7 +14,7 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from model.cluster.policy import Policy, RestartAction
-from model.cluster.properties import Properties, Timing
+from model.cluster.properties import Timing, failover_threshold
 from model.cluster.vocabulary import FencingToken, GroupState, Instant, NodeId
 from model.history.facts import times
 from node.core.database.records import NO_VOLUME, Group
@@ -27,11 +27,6 @@ ARRAY_CAUSES: Final = frozenset({"disk", "pending", "resource", NO_VOLUME})
 
 Without: TypeAlias = Callable[[Instant], Mapping[NodeId, Instant | None]]
 """`NodeStatus.without_array`, with the group argument already supplied."""
-
-
-def failover_threshold(properties: Properties, nodes: int) -> int:
-    """Return how often a group or volume may fail over within the failover period, in a cluster of `nodes`."""
-    return properties.failover_threshold if properties.failover_threshold >= 0 else max(1, nodes - 1)
 
 
 class FailureAction(Enum):

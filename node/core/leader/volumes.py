@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from model.cluster.properties import Timing, spreads_coordinators
+from model.cluster.properties import Timing, failover_threshold, spreads_coordinators
 from model.cluster.resources import ResourcePolicy
 from model.cluster.vocabulary import Instant, LunId, NodeId, ResourceState
 from model.history.facts import times
@@ -24,7 +24,7 @@ from node.core.interface.storage_commands import SetVolumeState
 from node.core.membership.node_status import NodeStatusTracker
 from node.core.placement.coordinators import coordinators
 
-from .failures import MAX_COUNTED, failover_threshold
+from .failures import MAX_COUNTED
 
 POLICY: Final = ResourcePolicy()
 

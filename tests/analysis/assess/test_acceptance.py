@@ -7,12 +7,15 @@ import pytest
 from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design
 from analysis.assess.engine import assess
+from analysis.assess.html_report import format_html
 from analysis.assess.start_state import StartState
 from model import operations as op
+from model.lab.lab import Lab
 from model.scenario.actions import Submit
 from model.values import replace
+from runs.chaos.design import AssessedDesign
 
-from .designs import DISK, design
+from .designs import DISK, SHARE, design
 
 ONE_PATH = design(["", ""], [""], DISK)
 
@@ -36,3 +39,35 @@ def test_host_of_a_started_vm_without_auto_start_is_a_weakness() -> None:
     started = StartState((Submit(op.Online("V1", "group")),), leader="")
     assert [weakness.name for weakness in assessed_design(lab, started).weaknesses] == ["host H1"]
     assert assessed_design(lab).weaknesses == ()
+
+
+def with_startup_memory(startup_mb: int, *keys: str) -> Lab:
+    vm = f'owner = "H1", memory_mb = 1024, startup_memory_mb = {startup_mb}'
+    return design(["memory_mb = 8192", "memory_mb = 2048"], [vm], *keys, DISK, "[san]\npaths = 2")
+
+
+def as_it_runs(described: Lab) -> AssessedDesign:
+    running = replace(described, vms=tuple(replace(vm, startup_memory_mb=0) for vm in described.vms), pool=None)
+    return assessed_design(running, described=described)
+
+
+def test_key_that_a_running_lab_ignores_is_a_note_if_the_file_has_no_weakness() -> None:
+    found = as_it_runs(with_startup_memory(2048))
+    assert (found.weaknesses, found.unknown) == ((), "")
+    assert "`startup_memory`" in found.notes[0]
+
+
+def test_weakness_that_only_the_file_has_is_unknown_until_it_is_accepted() -> None:
+    found = as_it_runs(with_startup_memory(4096))
+    assert found.weaknesses == ()
+    assert "host H1" in found.unknown
+    found = as_it_runs(with_startup_memory(4096, 'accepted_failures = ["host H1"]'))
+    assert (found.unknown, [failure.name for failure in found.accepted]) == ("", ["host H1"])
+
+
+def test_cluster_with_a_pool_has_no_storage_path_to_lose() -> None:
+    assert as_it_runs(design(["", ""], ['owner = "H1"'], SHARE, "[pool]\nredundancy = 1")).weaknesses == ()
+
+
+def test_html_report_lists_the_accepted_weaknesses() -> None:
+    assert "Accepted weaknesses: path A" in format_html(assess(ONE_PATH), accepted=["path A"])

@@ -161,6 +161,27 @@ def test_only_the_processes_that_read_a_key_restart(hvc: Hvc) -> None:
     assert "before-the-edit" in records(address(result, "Web"))
 
 
+def test_number_of_storage_paths_changes_and_the_data_stays(hvc: Hvc) -> None:
+    nodes = 'node = [{ name = "G1", volume = "Volume1" }, { name = "G2", volume = "Volume1" }]'
+    guests = f'guest_cluster = [{{ name = "Guests", timing = "lab", {nodes} }}]'
+    write(hvc, WEB, more=guests)
+    append(address(up(hvc), "Web"), "with-one-path")
+
+    write(hvc, WEB, more=f"{guests}\nsan = {{ paths = 2 }}")
+    result = up(hvc)
+    assert result["steps"] == ["restart the whole lab"]
+    assert hvc("assess", "--only=path", "--require=paths").returncode == Exit.OK
+    assert hvc("cut", "G1", "array:B", "--lab", "Guests").returncode == Exit.OK
+    for host in ("HV1", "HV2"):
+        assert hvc("cut", host, "array:A").returncode == Exit.OK
+    append(address(result, "Web"), "on-path-b")
+
+    write(hvc, WEB, more=guests)
+    stored = records(address(up(hvc), "Web"))
+    assert "with-one-path" in stored
+    assert "on-path-b" in stored
+
+
 def test_guest_cluster_gets_a_role_and_a_property(hvc: Hvc) -> None:
     nodes = 'node = [{ name = "G1", volume = "Volume1" }, { name = "G2", volume = "Volume1" }]'
     guests = f'guest_cluster = [{{ name = "Guests", timing = "lab", {nodes}, %s }}]'

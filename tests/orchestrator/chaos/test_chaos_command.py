@@ -25,6 +25,7 @@ from runs.recording.recorder import RecorderOptions
 from runs.verdict.availability import DOWNTIME, SERVED
 from runs.verdict.history import read_history
 from runs.verdict.records import CommandsExecuted
+from runs.verdict.timeline import RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
 from tests.echo_guest import ECHO_IMAGE
@@ -222,6 +223,22 @@ def test_watch_selects_its_lab_for_commands_and_notes_earlier_faults_and_an_unfi
 def test_watch_waits_until_its_last_fault_has_taken_effect(lab: Lab) -> None:
     script = f'"{PROGRAM}" freeze HyperV-2 & "{PROGRAM}" freeze HyperV-3; wait'
     assert failures(lab, "--watch", f"--workload={script}", "--max-recovery=1")[SERVED].startswith("failed")
+
+
+def test_watch_passes_if_its_last_step_restores_quorum(lab: Lab) -> None:
+    steps = ("kill all", "start all")
+    done = lab.run("chaos", "--watch", "--workload=" + "; ".join(f'"{PROGRAM}" {step}' for step in steps))
+    assert done.returncode == Exit.OK, done.stderr + done.stdout
+
+
+def test_watch_charges_no_gap_to_a_fault_that_was_over_in_a_lab_that_is_still_degraded(lab: Lab) -> None:
+    script = "hvc kill bus-B; hvc kill HyperV-3; sleep 2; hvc start HyperV-3; sleep 10; "
+    script += "hvc kill switch; sleep 6; hvc start switch; hvc start bus-B; hvc wait"
+    done = lab.run("chaos", "--watch", "--history=run.jsonl", "--workload=" + script.replace("hvc ", f'"{PROGRAM}" '))
+    assert done.returncode == Exit.OK, done.stderr + done.stdout
+    rows = RunTimeline(read_history(lab.hvc.folder / "run.jsonl")).downtime_by_kind()
+    longest_s = {row.kind: row.longest_s for row in rows}
+    assert longest_s["kill"] < longest_s["kill-switch"]
 
 
 def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:

@@ -103,3 +103,20 @@ def test_next_run_undoes_the_faults_and_the_drain_of_a_killed_scenario(lab: Lab)
     done = lab.hvc("run", "--running", "next.toml")
     assert done.returncode == Exit.OK, done.stderr + done.stdout
     assert json.loads(lab.ok("status", "--json"))["attack"] is None
+
+
+def test_heal_returns_the_vote_that_a_killed_run_took_but_not_one_that_an_operator_did(lab: Lab) -> None:
+    def weights() -> list[int]:
+        return [node["weight"] for node in json.loads(lab.ok("status", "--json"))["nodes"]]
+
+    steps = """
+  { do = "set_node", name = "HyperV-3", weight = 0, retry = true },
+  { do = "set_node", name = "HyperV-2", weight = 0, retry = true },
+  { do = "kill", target = "bus-A", wait_s = 3000 },
+"""
+    (lab.hvc.folder / "votes.toml").write_text(f'why = "It is killed without two votes."\nstep = [{steps}]')
+    lab.ok("set", "node", "HyperV-3", "--weight=0")
+    with killed_afterwards(lab, "run", "--running", "votes.toml", once_status_has="kill bus-A"):
+        assert weights() == [1, 0, 0]
+    lab.ok("heal", "--all")
+    assert weights() == [1, 1, 0]

@@ -74,6 +74,34 @@ def test_read_decides_the_checks(values: dict[str, tuple[int, ...]], problems: d
     assert run.problems() == problems
 
 
+@pytest.mark.parametrize("old_primary", ["still leads", "follows", "cannot be read"])
+def test_writes_that_a_promoted_asynchronous_standby_lacks_are_lost(old_primary: str) -> None:
+    """Patroni promotes `b` while the separated `a` still acknowledges writes, and `a` is slow to rewind."""
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
+    run.add(rec.LeadersObserved(("a",)))
+    run.add(rec.ApplicationWrite("a", run.now_s, 1))
+    run.add(rec.FaultBegan(1, "split-guests", "split-guests a", FaultImpact.LASTING, absent=("a",)))
+    unreplicated = tuple(range(2, 73))
+    for value in unreplicated:
+        run.add(rec.ApplicationWrite("a", run.now_s, value))
+    run.serve(30)
+    run.add(rec.LeadersObserved(("a", "b") if old_primary == "still leads" else ("b",)))
+    run.add(rec.ApplicationWrite("b", run.now_s, 100))
+    run.add(rec.FaultEnded(1))
+    run.serve(1)
+    run.add(rec.ApplicationWrite("b", run.now_s, 101))
+    values: dict[str, tuple[int, ...]] = {"a": (1, *unreplicated), "b": (1, 100, 101)}
+    errors = {}
+    if old_primary == "cannot be read":
+        del values["a"]
+        errors["a"] = "the database system is starting up"
+    run.add(rec.ApplicationRead(run.now_s, values, errors))
+    verdict = judge(run.end())
+    assert (verdict.problems[0].name, verdict.problems[0].outcome.value) == (KEEPS_WRITES, "failed")
+    assert "71 acknowledged by a during split-guests a" in "\n".join(context_lines(verdict))
+
+
 def test_run_without_a_read_cannot_pass() -> None:
     assert ApplicationRun().problems() == {KEEPS_WRITES: "inconclusive"}
 
