@@ -29,7 +29,7 @@ from model.scenario.link_changes import cuts_of
 from model.scenario.targets import ARRAY, BUS, WITNESS
 from model.storage.volume_resource import DOWN_STATES
 from model.values import replace
-from orchestrator.driver.applied_lab import applied_lab
+from orchestrator.driver.described_lab import described_lab
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
@@ -118,13 +118,12 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     nested = [running_lab(snapshot)[0] for snapshot in snapshots[1:]]
     lab = combine_labs(hosts, nested)
     ignored = [key for key in snapshots[0].definition.omitted_keys if key != "[[assumption]]"]
-    if not ignored:
-        return assessed_design(lab, start)
-    described = applied_lab(driver)
+    described = described_lab(driver)
     if described is None:
-        unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores"
-        return replace(assessed_design(lab, start), unknown=unknown)
-    return assessed_design(lab, start, described)
+        unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores" if ignored else ""
+        design = assessed_design(lab, start)
+        return replace(design, unknown=unknown or design.unknown)
+    return assessed_design(lab, start, described=described.applied if ignored else None, edited=described.edited)
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:

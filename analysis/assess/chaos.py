@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from model import operations as op
+from model.cluster.policy import Priority
 from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
@@ -33,13 +35,16 @@ _PREDICTIONS = {
 }
 
 
-def assessed_design(lab: Lab, start: StartState | None = None, described: Lab | None = None) -> AssessedDesign:
+def assessed_design(
+    lab: Lab, start: StartState | None = None, *, described: Lab | None = None, edited: Lab | None = None
+) -> AssessedDesign:
     """Assess the single failures of a lab for a chaos run.
 
     Args:
         lab: The lab, with each group's `owner` set to where it runs.
         start: The rest of a running lab's state.
         described: The lab of the lab file, if that has keys which a running lab ignores.
+        edited: The lab of the lab file, if that has edits which were not applied.
 
     Raises:
         NoQuorum: The cluster has no quorum to begin with.
@@ -67,18 +72,41 @@ def assessed_design(lab: Lab, start: StartState | None = None, described: Lab | 
         needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
         notes=tuple(acceptance.unknown_names(lab)),
     )
-    return design if described is None else _with_ignored_keys(design, described)
+    if start is not None and (stops := _stops(lab, start)):
+        with_all = replace(start, requests=tuple(request for request in start.requests if request not in stops))
+        design = _compared(design, lab, f"with {listed(list(stops.values()))} running again", with_all)
+    if described is not None:
+        keys = listed(described.definition("").omitted_keys)
+        design = _compared(design, described, f"with {keys} from the lab file, which a running lab ignores")
+    if edited is not None:
+        design = _compared(design, edited, "with the edits of the lab file that `hvc up` has not applied")
+    return design
 
 
-def _with_ignored_keys(design: AssessedDesign, described: Lab) -> AssessedDesign:
-    """Add the weaknesses that only the lab file has. No fault shows them, because a running lab lacks the cause."""
-    keys = f"the lab file sets {listed(described.definition('').omitted_keys)}, which a running lab ignores"
+def _stops(lab: Lab, start: StartState) -> dict[Action, str]:
+    """Return the requests that keep a group offline although it starts with the cluster, each with the group's name."""
+    automatic = [group.name for group in lab.groups if group.policy.priority is not Priority.NO_AUTO_START]
+    stops: dict[Action, str] = {Submit(op.Offline(name, "group")): name for name in automatic}
+    return {request: name for request, name in stops.items() if request in start.requests}
+
+
+def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartState | None = None) -> AssessedDesign:
+    """Add the weaknesses that only another form of the lab has. No fault shows them, since the lab lacks their cause.
+
+    `difference` describes that form, and begins with "with".
+    """
+
+    def unknown(problem: str) -> AssessedDesign:
+        return replace(design, unknown=design.unknown or f"{difference}, {problem}")
+
+    if other.bare:
+        return design
     try:
-        assessment = engine.assess(described)
+        assessment = engine.assess(other, start=start)
     except NoQuorum:
-        return replace(design, unknown=f"{keys}, and with which the cluster has no quorum")
+        return unknown("the cluster has no quorum")
     if down := [vm.name for vm in assessment.already_down]:
-        return replace(design, unknown=f"{keys}, and with which {listed(down)} cannot run")
+        return unknown(f"{listed(down)} cannot run")
     known = {failure.name for failure in (*design.weaknesses, *design.accepted)}
     unaccepted = []
     accepted = list(design.accepted)
@@ -86,14 +114,14 @@ def _with_ignored_keys(design: AssessedDesign, described: Lab) -> AssessedDesign
         name = str(result.case)
         if name in known:
             continue
-        if acceptance.is_accepted(described, result.case):
+        if acceptance.is_accepted(other, result.case):
             accepted.append(AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
         else:
             unaccepted.append(name)
-    design = replace(design, accepted=tuple(accepted))
     if unaccepted:
-        return replace(design, unknown=f"{keys}, and with which it is not known to survive {listed(unaccepted)}")
-    return replace(design, notes=(*design.notes, f"{keys}; only `hvc assess` has checked the design with that"))
+        return unknown(f"the lab is not known to survive {listed(unaccepted)}")
+    note = f"{difference}, only `hvc assess` has checked the design"
+    return replace(design, accepted=tuple(accepted), notes=(*design.notes, note))
 
 
 def _depends_on_placement(result: CaseResult) -> bool:

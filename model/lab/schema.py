@@ -67,7 +67,9 @@ _UNC_PATH: Final = (UNC_PATH, r"a UNC path such as '\\server\share'")
 
 def _assessed(kind: type, default: object, description: str, **options: Any) -> Key:
     """Return a key that describes the real cluster, and that a running or simulated lab ignores."""
-    return Key(kind, default, f"{description} Only `hvc assess` uses this.", **options)
+    return Key(
+        kind, default, f"{description} Only the assessments of `hvc assess` and `hvc chaos` use this.", **options
+    )
 
 
 CLUSTER_KEYS: Final[Schema] = {

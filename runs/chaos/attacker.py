@@ -115,11 +115,14 @@ class Attacker:
                     await self._play(attack_round)
             except Failure as error:
                 self._recorder.error(error.text)
-        if fails_back and not self._has_missed_failover:
-            try:
+        if self._has_missed_failover or not self.may_continue:
+            return
+        try:
+            if fails_back:
                 await self.fail_back()
-            except Failure as error:
-                self._recorder.error(error.text)
+            await self._reset_failure_counts()  # the next run opens under the lab's own threshold
+        except Failure as error:
+            self._recorder.error(error.text)
 
     async def _reset_failure_counts(self) -> None:
         """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""
@@ -236,7 +239,7 @@ class Attacker:
     async def recover(self, fault: int | None = None, *, as_operator: bool = False) -> None:
         """Wait for a healthy lab, and show the downtime of the fault with this number.
 
-        With `as_operator`, start the groups that the cluster has given up on, and end any quarantine.
+        With `as_operator`, start the groups and volumes that the cluster has given up on.
         """
         await self._until_healthy(as_operator=as_operator)
         if fault is not None and not self.is_unrecovered:
@@ -332,6 +335,7 @@ class Attacker:
                 problems += [problem.text for problem in health.problems(state)]
                 await self._retry_witness(cluster, state)
                 problems += await self._start_manual_groups(cluster, state)
+                await self._end_quarantine(cluster, state)
                 if as_operator:
                     await self._readmit(cluster, state)
             if not problems:
@@ -356,12 +360,19 @@ class Attacker:
                 problems.append(f"{group.name} is offline")
         return problems
 
+    async def _end_quarantine(self, cluster: ChaosCluster, state: health.LabState) -> None:
+        """Readmit the quarantined nodes. The faults of earlier runs count toward that, so it is no flaw of the lab."""
+        for node in state.cluster.nodes:
+            if node.status is NodeStatus.QUARANTINED:
+                self._schedule.action(Submit(op.ClearQuarantine(node.name), retry=True))
+                await _try_once(cluster, op.ClearQuarantine(node.name))
+                self._recorder.note(f"{node.name} was quarantined for leaving too often, and this run has ended that")
+
     async def _readmit(self, cluster: ChaosCluster, state: health.LabState) -> None:
         view = state.cluster
         if view.best is None or not view.quorum:
             return
         operations: list[op.Operation] = []
-        operations += [op.ClearQuarantine(node.name) for node in view.nodes if node.status is NodeStatus.QUARANTINED]
         failed_volumes = [volume for volume in view.best.volumes if volume.resource is ResourceState.FAILED]
         operations += [op.OnlineVolume(volume.name) for volume in failed_volumes]
         for group in view.groups:

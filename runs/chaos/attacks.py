@@ -36,7 +36,7 @@ from model.scenario.faults import (
 from model.scenario.old_spellings import OLD_KINDS
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from runs.recording.conditions import ends_quorum
+from runs.recording.conditions import can_keep_quorum_alone, ends_quorum
 
 KINDS: Final = {
     "drain": "drain a node, and resume it with failback",
@@ -46,6 +46,7 @@ KINDS: Final = {
 for _kind in FAULTS.values():
     KINDS.update({} if _kind.IS_REPAIR else _kind.CATEGORIES)
 NO_MAJORITY: Final = "it leaves no majority of the votes"
+ALL_OTHERS_LEAVE: Final = "that node can keep quorum alone, and all others then leave"
 AIMED_SHARE: Final = 0.8
 """The share of single faults that follow the VMs. Otherwise most would hit the hosts that earlier faults emptied."""
 BRIEF_SHARE: Final = 0.25
@@ -64,13 +65,15 @@ class Attack:
     """A fault or operation, and what it takes away.
 
     `cluster` is 0 for the host cluster, and counts the guest clusters from 1. `risk` says why the design is not
-    expected to survive the attack, or is "".
+    expected to survive the attack, or is "". If the attack cuts off a node that can keep quorum alone, `rivals` has the
+    other nodes, which then leave in its place.
     """
 
     action: Action
     loss: FaultLoss
     risk: str = ""
     cluster: int = 0
+    rivals: tuple[str, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -135,7 +138,7 @@ def possible_attacks(clusters: Sequence[ClusterView]) -> list[Attack]:
         for fault in CutLinks.for_chaos(cluster.definition):
             if fault.category == "cut-route":
                 loss = fault.takes_away(cluster.definition)
-                found.append(Attack(fault, loss, _risk(cluster, loss), number))
+                found.append(_with_rivals(Attack(fault, loss, _risk(cluster, loss), number), cluster))
         found += _maintenance(cluster, number)
     return found
 
@@ -153,7 +156,16 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
     group = hosts.group(loss.group)
     if group is not None and group.policy.restart_action is not RestartAction.RESTART_NOTIFY:
         risk = "its restart action lets it stay Failed"
-    return Attack(fault, loss, risk)
+    return _with_rivals(Attack(fault, loss, risk), hosts)
+
+
+def _with_rivals(attack: Attack, cluster: ClusterView) -> Attack:
+    """Return an attack with its `rivals`. The loss of several nodes at once is more than a design must survive."""
+    if attack.kind != "cut-route" or not can_keep_quorum_alone(cluster, attack.target):
+        return attack
+    rivals = tuple(name for name in member_names(cluster.definition) if name != attack.target)
+    risk = attack.risk or (ALL_OTHERS_LEAVE if len(rivals) > 1 else "")
+    return replace(attack, risk=risk, rivals=rivals)
 
 
 def _risk(cluster: ClusterView, loss: FaultLoss) -> str:

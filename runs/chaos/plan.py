@@ -77,9 +77,10 @@ class ChaosPlan:
 
 
 def _with_known_risk(attack: Attack, spared: Collection[str]) -> Attack:
-    """Return an attack as risky if it can do harm, and its target is that of a weakness."""
+    """Return an attack as risky if it can do harm, and it can take away the target of a weakness."""
     is_harmless = attack.loss.impact is FaultImpact.NONE and not attack.loss.witness
-    return attack if is_harmless or attack.target not in spared else replace(attack, risk=KNOWN_WEAKNESS)
+    hits_weakness = any(name in spared for name in (attack.target, *attack.rivals))
+    return attack if is_harmless or not hits_weakness else replace(attack, risk=KNOWN_WEAKNESS)
 
 
 async def play(

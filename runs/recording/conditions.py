@@ -160,6 +160,16 @@ def ends_quorum(cluster: ClusterView, lost: Collection[str], *, with_witness: bo
     return total - lost_votes < majority(total)
 
 
+def can_keep_quorum_alone(cluster: ClusterView, name: str) -> bool:
+    """Return True if a node of a healthy cluster has a majority once it wins the witness."""
+    assert cluster.best is not None, "the lab is healthy"
+    if cluster.best.disk_only:
+        return True
+    witness = cluster.best.witness_dynamic_weight
+    total = sum(node.dynamic_weight for node in cluster.nodes) + witness
+    return any(node.name == name and node.weight + witness >= majority(total) for node in cluster.nodes)
+
+
 def quorum_flaws(cluster: ClusterView) -> list[str]:
     """Describe each node that a healthy cluster cannot lose without losing quorum."""
     fatal = [node.name for node in cluster.nodes if not node.outside and ends_quorum(cluster, [node.name])]

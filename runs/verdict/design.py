@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Final
 
 from model.formats.counts import count
@@ -49,7 +50,7 @@ def check_design(timeline: RunTimeline, design: DesignAssessed) -> CheckResult:
     if untried := [name for name in design.failures if name not in tried_names]:
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, f"the run ended before {listed(untried)}", "run it again"))
     if design.unknown:
-        remedy = "see `hvc assess FILE`; or accept the weakness, remove those keys, or choose faults with --kind"
+        remedy = "see `hvc assess FILE`; make the running lab match its file, accept the weakness, or use --kind"
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, design.unknown, remedy))
     if problems:
         return worst_of(problems)
@@ -59,7 +60,9 @@ def check_design(timeline: RunTimeline, design: DesignAssessed) -> CheckResult:
 
 def _problem(timeline: RunTimeline, tried: FailureTried) -> CheckResult | None:
     text = f"{tried.name}: {describe_outcome(timeline, tried)}"
-    accept = f'accept it with `accepted_failures = ["{tried.name}"]` in [cluster]'
+    weaknesses = [other.name for other in timeline.tried_failures if other.prediction is not Prediction.SURVIVES]
+    names = json.dumps(weaknesses or [tried.name], ensure_ascii=False)
+    accept = f"accept that with `accepted_failures = {names}` in [cluster]"
     if tried.not_injected:
         return CheckResult(SURVIVES, INCONCLUSIVE, text, f"see `hvc assess`, or {accept}")
     is_harmed = bool(tried.down or tried.refusal)

@@ -16,7 +16,7 @@ from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.design import MAINTENANCE, SURVIVES
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
-from runs.verdict.report import context_lines
+from runs.verdict.report import context_lines, note_lines
 from sim.scenario.chaos import run_chaos
 from tests.analysis.assess.designs import DISK, SHARE, design
 from tests.repo.tree import ROOT
@@ -127,6 +127,14 @@ def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     assert verdict.problems == []
     hosts = {vm: condition.host for vm, condition in verdict.timeline.clusters[HOSTS].conditions.items()}
     assert hosts == {"V1": "H1", "V2": "H1", "V3": "H3"}
+
+
+@pytest.mark.search
+def test_quarantine_after_an_opening_fault_is_ended_and_noted() -> None:
+    properties = "[properties]\nquarantine_threshold = 1\nResiliencyDefaultPeriod = 10"
+    verdict = simulated_chaos(design(["", ""], [ON_H1], DISK, TWO_PATHS, properties, profile="ws2019"), SHORT)
+    assert verdict.problems == []
+    assert any("H1 was quarantined" in line for line in note_lines(verdict))
 
 
 def test_refused_move_fails_a_run_that_does_not_cover_the_design() -> None:

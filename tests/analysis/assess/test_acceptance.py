@@ -71,3 +71,20 @@ def test_cluster_with_a_pool_has_no_storage_path_to_lose() -> None:
 
 def test_html_report_lists_the_accepted_weaknesses() -> None:
     assert "Accepted weaknesses: path A" in format_html(assess(ONE_PATH), accepted=["path A"])
+
+
+OVERCOMMITTED = design(
+    ["memory_mb = 3072"] * 2, [f'owner = "H{n}", memory_mb = 2048' for n in (1, 2)], DISK, "[san]\npaths = 2"
+)
+
+
+def test_stopped_vm_does_not_hide_that_the_hosts_lack_memory() -> None:
+    found = assessed_design(OVERCOMMITTED, StartState((Submit(op.Offline("V2", "group")),), leader=""))
+    assert found.weaknesses == ()
+    assert ("V2" in found.unknown, "host H1" in found.unknown) == (True, True)
+
+
+def test_weakness_of_an_edit_that_was_not_applied_is_unknown() -> None:
+    running = replace(OVERCOMMITTED, vms=OVERCOMMITTED.vms[:1])
+    assert assessed_design(running).unknown == ""
+    assert "host H1" in assessed_design(running, edited=OVERCOMMITTED).unknown

@@ -16,7 +16,7 @@ from model.scenario.old_spellings import OLD_KINDS
 from model.scenario.scenario import ScenarioStep
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from runs.chaos.attacks import KINDS, aimed_at_vms, draw_rounds, possible_attacks, select
+from runs.chaos.attacks import KINDS, Attack, aimed_at_vms, draw_rounds, possible_attacks, select
 from runs.chaos.guest_attacks import guest_attacks
 from sim.checkers.lab_state import cluster_view
 from sim.scenario.cluster import simulated_lab
@@ -53,6 +53,16 @@ def test_attack_is_risky_if_it_takes_the_majority_or_the_array(lab: tuple[str, .
     attacks = possible_attacks([healthy(*lab)[1]])
     assert {attack.target for attack in attacks if attack.risk} == {"san", *risky}
     assert not any(attack.risk for attack in select(attacks, kinds=(), targets=(), risky=False))
+
+
+def test_cut_of_a_host_that_can_keep_quorum_alone_may_take_away_the_others() -> None:
+    def cuts(*edit: str) -> dict[str, Attack]:
+        attacks = possible_attacks([healthy("two-nodes", *edit)[1]])
+        return {attack.target: attack for attack in attacks if attack.kind == "cut-route"}
+
+    assert (cuts()["HV-1"].rivals, cuts()["HV-1"].risk) == (("HV-2",), "")
+    with_voteless_host = cuts("[witness]", '[[node]]\nname = "HV-3"\nweight = 0\n[witness]')
+    assert {name for name, attack in with_voteless_host.items() if attack.risk} == {"HV-1", "HV-2"}
 
 
 def test_every_attack_and_repair_can_be_saved_as_a_step() -> None:

@@ -30,9 +30,10 @@ from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
+from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
-from tests.support.timing import TIMEOUT_S
+from tests.support.timing import TIMEOUT_S, patient
 
 pytestmark = [pytest.mark.system, pytest.mark.independent]
 
@@ -239,6 +240,19 @@ def test_watch_charges_no_gap_to_a_fault_that_was_over_in_a_lab_that_is_still_de
     rows = RunTimeline(read_history(lab.hvc.folder / "run.jsonl")).downtime_by_kind()
     longest_s = {row.kind: row.longest_s for row in rows}
     assert longest_s["kill"] < longest_s["kill-switch"]
+
+
+def test_run_does_not_pass_while_the_lab_file_has_an_edit_with_a_weakness(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    text = patient((ROOT / "examples/labs/two-nodes.toml").read_text())
+    (tmp_path / "lab.toml").write_text(text)
+    try:
+        assert hvc("up").returncode == Exit.OK
+        (tmp_path / "lab.toml").write_text(text.replace("paths = 2", "paths = 1"))
+        done = hvc("chaos", *ONE_ROUND)
+    finally:
+        hvc("down", "--purge")
+    assert (done.returncode, "not known to survive path A" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
 
 
 def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:

@@ -1,0 +1,63 @@
+"""Reads what the lab file of a running lab says: as it was last applied, and as it is now."""
+
+from __future__ import annotations
+
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from model.changes.edits import edits_between
+from model.changes.version import LabVersion
+from model.errors import Failure
+from model.lab import lab_file
+from model.lab.lab import Lab
+
+from . import applied, compose_projects, ownership, project_record
+from .compose import Compose
+from .driver import Driver
+from .in_container import InContainer
+from .local import Local
+
+_SET_BY_OPTIONS: Final = ("network", "buses", "iscsi", "cluster.time_scale")
+"""The tables and keys in which the options of `hvc up` can make a lab differ from its file."""
+
+
+@dataclass(frozen=True, slots=True)
+class DescribedLab:
+    """`edited` is set if the file has valid edits that were not applied, and this process can read it."""
+
+    applied: Lab
+    edited: Lab | None
+
+
+def described_lab(driver: Driver) -> DescribedLab | None:
+    """Return what a lab's file says, or None if the lab's record cannot be read. A swarm keeps no such record."""
+    try:
+        match driver:
+            case Local():
+                return _read(driver.directory.path)
+            case InContainer():
+                return _read(driver.folder)
+            case Compose():
+                with tempfile.TemporaryDirectory(prefix="hvc-record-") as folder:
+                    compose_projects.copy_out(driver.project, project_record.DEFINITION.parent, Path(folder))
+                    return _read(Path(folder, project_record.DEFINITION.parent.name))
+            case _:
+                return None
+    except Failure:
+        return None
+
+
+def _read(folder: Path) -> DescribedLab:
+    earlier = applied.load(folder).version.lab
+    owner = ownership.load(folder, "restore the file")
+    try:
+        present = None if owner is None else lab_file.load(Path(owner.path))
+    except (OSError, lab_file.LabInvalid):
+        present = None
+    if present is None or present.name != earlier.name:  # under another name, the file describes another lab
+        return DescribedLab(earlier, None)
+    edits = edits_between(LabVersion(earlier, {}), LabVersion(present, {}))
+    is_edited = any(not edit.pattern.startswith(_SET_BY_OPTIONS) for edit in edits)
+    return DescribedLab(earlier, present if is_edited else None)
