@@ -24,6 +24,7 @@ from model.scenario.faults import (
     ThawProcess,
 )
 from model.status import health, redundancy
+from model.values import replace
 from node.core.membership.heartbeats import MAX_MISS_FACTS
 from orchestrator.observe.why import current_state, node_history
 from sim.checkers.lab import CheckedWorld
@@ -169,3 +170,9 @@ def test_followers_that_lose_each_other_degrade_the_lab() -> None:
     one, other = (machine.name for machine in world.machines.values() if machine is not leader(world))
     inject(world, CutLinks.of(one, LinkKind.ROUTE, other), 15)
     assert problems(world) == [f"{name} reaches only some nodes on networks A and B" for name in (one, other)]
+
+
+def test_split_guests_degrade_a_lab_that_has_no_other_problem() -> None:
+    state = lab_state(running(Plan(nodes=3, vms=1), 1), {})
+    assert health.verdict(state) is health.Health.HEALTHY
+    assert health.verdict(replace(state, split_guests=("D1", "D2"))) is health.Health.DEGRADED
