@@ -123,7 +123,10 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
         unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores" if ignored else ""
         design = assessed_design(lab, start)
         return replace(design, unknown=unknown or design.unknown)
-    return assessed_design(lab, start, described=described.applied if ignored else None, edited=described.edited)
+    design = assessed_design(lab, start, described=described.applied if ignored else None, edited=described.edited)
+    if not described.unread:
+        return design
+    return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:

@@ -107,21 +107,21 @@ def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartS
         return unknown("the cluster has no quorum")
     if down := [vm.name for vm in assessment.already_down]:
         return unknown(f"{listed(down)} cannot run")
-    known = {failure.name for failure in (*design.weaknesses, *design.accepted)}
+    injected = {failure.name for failure in design.weaknesses}
     unaccepted = []
-    accepted = list(design.accepted)
+    accepted = {failure.name: failure for failure in design.accepted}
     for result in acceptance.weaknesses(assessment):
         name = str(result.case)
-        if name in known:
+        if name in injected:
             continue
         if acceptance.is_accepted(other, result.case):
-            accepted.append(AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
+            accepted.setdefault(name, AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
         else:
             unaccepted.append(name)
     if unaccepted:
         return unknown(f"the lab is not known to survive {listed(unaccepted)}")
     note = f"{difference}, only `hvc assess` has checked the design"
-    return replace(design, accepted=tuple(accepted), notes=(*design.notes, note))
+    return replace(design, accepted=tuple(accepted.values()), notes=(*design.notes, note))
 
 
 def _depends_on_placement(result: CaseResult) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,10 +26,17 @@ _SET_BY_OPTIONS: Final = ("network", "buses", "iscsi", "cluster.time_scale")
 
 @dataclass(frozen=True, slots=True)
 class DescribedLab:
-    """`edited` is set if the file has valid edits that were not applied, and this process can read it."""
+    """The lab file of a running lab.
+
+    Attributes:
+        applied: The lab that the last `hvc up` has read.
+        edited: The lab that the file has now, if that differs.
+        unread: Why the present file was not read, as a clause, or "".
+    """
 
     applied: Lab
-    edited: Lab | None
+    edited: Lab | None = None
+    unread: str = ""
 
 
 def described_lab(driver: Driver) -> DescribedLab | None:
@@ -52,12 +60,14 @@ def described_lab(driver: Driver) -> DescribedLab | None:
 def _read(folder: Path) -> DescribedLab:
     earlier = applied.load(folder).version.lab
     owner = ownership.load(folder, "restore the file")
+    if owner is None or not os.path.exists(owner.path):
+        return DescribedLab(earlier, unread="this run cannot find the lab file")
     try:
-        present = None if owner is None else lab_file.load(Path(owner.path))
+        present = lab_file.load(Path(owner.path))
     except (OSError, lab_file.LabInvalid):
-        present = None
-    if present is None or present.name != earlier.name:  # under another name, the file describes another lab
-        return DescribedLab(earlier, None)
+        return DescribedLab(earlier, unread=f"{owner} is invalid or unreadable (see `hvc check`)")
+    if present.name != earlier.name:
+        return DescribedLab(earlier, unread=f"{owner} now describes another lab, {present.name}")
     edits = edits_between(LabVersion(earlier, {}), LabVersion(present, {}))
     is_edited = any(not edit.pattern.startswith(_SET_BY_OPTIONS) for edit in edits)
     return DescribedLab(earlier, present if is_edited else None)

@@ -157,11 +157,14 @@ class Attacker:
 
     async def _move_offline(self, hosts: Mapping[str, str]) -> None:
         """Stop, move and start groups together, because each may need the place of another."""
-        operations: list[op.Operation] = [op.Offline(group, "group") for group in hosts]
-        operations += [op.Move(group, host, ignore_locked=True) for group, host in hosts.items()]
-        operations += [op.Online(group, "group") for group in hosts]
-        for operation in operations:
-            await self.perform(HOSTS, Submit(operation, retry=True))
+        try:
+            for group in hosts:
+                await self.perform(HOSTS, Submit(op.Offline(group, "group"), retry=True))
+            for group, host in hosts.items():
+                await self.perform(HOSTS, Submit(op.Move(group, host, ignore_locked=True), retry=True))
+        finally:
+            for group in hosts:
+                await self.perform(HOSTS, Submit(op.Online(group, "group"), retry=True))
 
     async def _misplaced_groups(self) -> dict[str, str]:
         """Return the first host of each running group that is on another now."""

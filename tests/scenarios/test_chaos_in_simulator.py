@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from analysis.assess.chaos import assessed_design, simulated_chaos
+from model import operations as op
 from model.lab.lab import Lab
 from model.lab.scenario_file import parse
+from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillProcess
 from model.values import replace
@@ -127,6 +129,22 @@ def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     assert verdict.problems == []
     hosts = {vm: condition.host for vm, condition in verdict.timeline.clusters[HOSTS].conditions.items()}
     assert hosts == {"V1": "H1", "V2": "H1", "V3": "H3"}
+
+
+@pytest.mark.search
+def test_vms_that_block_each_other_are_stopped_together_to_return() -> None:
+    vms = [f'owner = "H{n}", memory_mb = 2048' for n in (1, 2)]
+    lab = design(["memory_mb = 2048"] * 2, vms, DISK, TWO_PATHS)
+    swap: list[op.Operation] = [op.Offline(vm, "group") for vm in ("V1", "V2")]
+    swap += [op.Move("V1", "H2"), op.Move("V2", "H1")]
+    swap += [op.Online(vm, "group") for vm in ("V1", "V2")]
+    assessed = assessed_design(lab)
+    swapped = replace(assessed.weaknesses[0], setup=tuple(Submit(operation, retry=True) for operation in swap))
+    verdict = run_chaos(lab, replace(SHORT, design=replace(assessed, weaknesses=(swapped,))))
+    assert any(fault.began.text == "moving V1 and V2 back" for fault in verdict.timeline.faults.values())
+    assert (verdict.timeline.errors, RECOVERS in outcomes(verdict)) == ([], False)
+    hosts = {vm: condition.host for vm, condition in verdict.timeline.clusters[HOSTS].conditions.items()}
+    assert hosts == {"V1": "H1", "V2": "H2"}
 
 
 @pytest.mark.search

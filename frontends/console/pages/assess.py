@@ -7,7 +7,7 @@ from typing import Final
 
 from nicegui import events, ui
 
-from analysis.assess import advice_text, availability_text, headroom_text, html_report
+from analysis.assess import acceptance, advice_text, availability_text, headroom_text, html_report
 from analysis.assess.advice import Advice
 from analysis.assess.availability import availability_of
 from analysis.assess.headroom import Headroom
@@ -127,7 +127,7 @@ class AssessPage:
     def _download(self) -> None:
         run = self._simulations.assessment
         if run is not None and run.assessment is not None:
-            page = html_report.format_html(run.assessment, run.advice, run.headroom)
+            page = html_report.format_html(run.assessment, run.advice, run.headroom, accepted=_accepted(run))
             ui.download.content(page, f"{run.assessment.cluster}-assessment.html", "text/html")
 
     def _refresh(self) -> None:
@@ -172,11 +172,20 @@ class AssessPage:
         return True
 
 
+def _accepted(run: SimulationJob) -> list[str]:
+    if run.origin is None or run.assessment is None:
+        return []
+    lab, _ = run.origin
+    return acceptance.accepted_names(lab, run.assessment)
+
+
 def _summary(run: SimulationJob) -> str:
     """Return the headline, and the state from which the assessment started, as HTML."""
     headline = '<h2 class="big">Which failures does this cluster survive?</h2>'
     if run.assessment is not None:
         headline = html_report.format_headline(run.assessment)
+        if accepted := _accepted(run):
+            headline += f"<p>Accepted weaknesses: {html.escape(', '.join(accepted))}</p>"
     elif run.interim is not None:
         done = count(len(run.interim.results), "failure")
         headline += f'<p class="note wait">The table is incomplete. It has {done} so far.</p>'

@@ -88,3 +88,9 @@ def test_weakness_of_an_edit_that_was_not_applied_is_unknown() -> None:
     running = replace(OVERCOMMITTED, vms=OVERCOMMITTED.vms[:1])
     assert assessed_design(running).unknown == ""
     assert "host H1" in assessed_design(running, edited=OVERCOMMITTED).unknown
+
+
+def test_edit_that_withdraws_an_acceptance_is_unknown() -> None:
+    running = replace(ONE_PATH, accepted_failures=("path A",))
+    assert assessed_design(running, edited=running).unknown == ""
+    assert "path A" in assessed_design(running, edited=ONE_PATH).unknown

@@ -255,6 +255,25 @@ def test_run_does_not_pass_while_the_lab_file_has_an_edit_with_a_weakness(tmp_pa
     assert (done.returncode, "not known to survive path A" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
 
 
+def test_run_notices_a_withdrawn_acceptance_and_an_invalid_lab_file(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    text = patient((ROOT / "examples/labs/two-nodes.toml").read_text()).replace("paths = 2", "paths = 1")
+    accepting = text.replace("[cluster]\n", '[cluster]\naccepted_failures = ["path A"]\n')
+    (tmp_path / "lab.toml").write_text(accepting)
+    try:
+        assert hvc("up").returncode == Exit.OK
+        (tmp_path / "lab.toml").write_text(text)
+        withdrawn = hvc("chaos", *ONE_ROUND)
+        (tmp_path / "lab.toml").write_text(f"{accepting}\n[unfinished")
+        invalid = hvc("chaos", *ONE_ROUND)
+    finally:
+        hvc("down", "--purge")
+    assert (withdrawn.returncode, "survive path A" in withdrawn.stdout) == (Exit.INCONCLUSIVE, True), withdrawn.stdout
+    assert (invalid.returncode, "only the running lab was assessed" in invalid.stdout) == (Exit.OK, True), (
+        invalid.stdout
+    )
+
+
 def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
     assert Lab(Hvc(tmp_path), "KEPT").run("chaos", "--save=KEPT.toml").returncode == Exit.USAGE
 
