@@ -51,7 +51,12 @@ async def read_running_lab(observer: Observer) -> tuple[Lab, StartState]:
     for rule in snapshot.link_faults:
         if rule.impairment is None and rule.node in snapshot.replies:
             cuts += cuts_of(snapshot.definition, rule)
-    return running_lab(snapshot, cuts)
+    lab, start = running_lab(snapshot, cuts)
+    if (hosts := observer.driver.hosts) is not None:
+        from analysis.assess.acceptance import for_guest_cluster
+
+        lab = for_guest_cluster(lab, hosts.definition.accepted_failures)
+    return lab, start
 
 
 def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, StartState]:
@@ -115,15 +120,17 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     from analysis.assess.chaos import assessed_design
 
     hosts, start = running_lab(snapshots[0])
-    nested = [running_lab(snapshot)[0] for snapshot in snapshots[1:]]
-    lab = combine_labs(hosts, nested)
+    nested = [running_lab(snapshot) for snapshot in snapshots[1:]]
+    lab = combine_labs(hosts, [cluster for cluster, _ in nested])
+    guest_starts = {cluster.name: state for cluster, state in nested}
     ignored = [key for key in snapshots[0].definition.omitted_keys if key != "[[assumption]]"]
     described = described_lab(driver)
     if described is None:
         unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores" if ignored else ""
-        design = assessed_design(lab, start)
+        design = assessed_design(lab, start, guest_starts=guest_starts)
         return replace(design, unknown=unknown or design.unknown)
-    design = assessed_design(lab, start, described=described.applied if ignored else None, edited=described.edited)
+    applied = described.applied if ignored else None
+    design = assessed_design(lab, start, guest_starts=guest_starts, described=applied, edited=described.edited)
     if not described.unread:
         return design
     return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))

@@ -191,6 +191,8 @@ def _of_failures(lab: Lab) -> Iterator[str]:
         yield "The failure of the array or of a volume affects every copy. The loss of one copy is part of its site."
     if lab.nested:
         yield "Guest nodes can reach each other even if their hosts cannot."
+        command = f"hvc assess --lab {lab.name}/{lab.nested[0].name}"
+        yield f"A guest node restarts after a failure. For its lasting loss, start the lab and run `{command}`."
     if len(lab.nested) > 1:
         yield f"Only the roles of {lab.nested[0].name} are assessed. The nodes of other guest clusters are plain VMs."
 

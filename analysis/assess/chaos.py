@@ -36,13 +36,19 @@ _PREDICTIONS = {
 
 
 def assessed_design(
-    lab: Lab, start: StartState | None = None, *, described: Lab | None = None, edited: Lab | None = None
+    lab: Lab,
+    start: StartState | None = None,
+    *,
+    guest_starts: Mapping[str, StartState] | None = None,
+    described: Lab | None = None,
+    edited: Lab | None = None,
 ) -> AssessedDesign:
     """Assess the single failures of a lab for a chaos run.
 
     Args:
         lab: The lab, with each group's `owner` set to where it runs.
         start: The rest of a running lab's state.
+        guest_starts: The same for each guest cluster, by its name.
         described: The lab of the lab file, if that has keys which a running lab ignores.
         edited: The lab of the lab file, if that has edits which were not applied.
 
@@ -72,14 +78,16 @@ def assessed_design(
         needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
         notes=tuple(acceptance.unknown_names(lab)),
     )
+    design = _with_guest_clusters(design, lab, guest_starts or {})
     if start is not None and (stops := _stops(lab, start)):
-        with_all = replace(start, requests=tuple(request for request in start.requests if request not in stops))
-        design = _compared(design, lab, f"with {listed(list(stops.values()))} running again", with_all)
+        difference = f"with {listed(list(stops.values()))} running again"
+        design = _compared(design, lab, difference, _without_stops(lab, start))
     if described is not None:
         keys = listed(described.definition("").omitted_keys)
         design = _compared(design, described, f"with {keys} from the lab file, which a running lab ignores")
     if edited is not None:
         design = _compared(design, edited, "with the edits of the lab file that `hvc up` has not applied")
+        design = _with_guest_clusters(design, edited, {})
     return design
 
 
@@ -88,6 +96,11 @@ def _stops(lab: Lab, start: StartState) -> dict[Action, str]:
     automatic = [group.name for group in lab.groups if group.policy.priority is not Priority.NO_AUTO_START]
     stops: dict[Action, str] = {Submit(op.Offline(name, "group")): name for name in automatic}
     return {request: name for request, name in stops.items() if request in start.requests}
+
+
+def _without_stops(lab: Lab, start: StartState) -> StartState:
+    stops = _stops(lab, start)
+    return replace(start, requests=tuple(request for request in start.requests if request not in stops))
 
 
 def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartState | None = None) -> AssessedDesign:
@@ -122,6 +135,33 @@ def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartS
         return unknown(f"the lab is not known to survive {listed(unaccepted)}")
     note = f"{difference}, only `hvc assess` has checked the design"
     return replace(design, accepted=tuple(accepted.values()), notes=(*design.notes, note))
+
+
+def _with_guest_clusters(design: AssessedDesign, lab: Lab, starts: Mapping[str, StartState]) -> AssessedDesign:
+    """Add what the guest clusters do not survive: the lasting loss or the drain of a node.
+
+    The hosts' assessment lacks these, because it expects a guest node to restart. No random fault may amount to them.
+    """
+    accepted = {failure.name: failure for failure in design.accepted}
+    spared = set(design.spared_guests)
+    unknown = design.unknown
+    for cluster in lab.nested:
+        cases = [FailureCase(failure) for failure in acceptance.node_failures(cluster)]
+        start = _without_stops(cluster, starts[cluster.name]) if cluster.name in starts else None
+        unaccepted = []
+        for result in acceptance.weaknesses(engine.assess(cluster, cases, start=start)):
+            name = str(result.case)
+            spared.update(_targets(result, ()))
+            if acceptance.is_accepted(lab, result.case):
+                accepted.setdefault(name, AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
+            else:
+                unaccepted.append(name)
+        if unaccepted and not unknown:
+            unknown = (
+                f"the guest cluster {cluster.name} is not known to survive {listed(unaccepted)}, "
+                f"as `hvc assess --lab {lab.name}/{cluster.name}` shows"
+            )
+    return replace(design, accepted=tuple(accepted.values()), spared_guests=frozenset(spared), unknown=unknown)
 
 
 def _depends_on_placement(result: CaseResult) -> bool:

@@ -422,7 +422,7 @@ class ClusterDefinition:
     """The VM networks that the cluster was created with. They outlive the VMs that use them."""
     record: ClusterRecord = field(default_factory=ClusterRecord)
     witness_server: str = field(default="", compare=False)
-    """The VM, role or host that serves the real cluster's first file share witness. Only an assessment reads it."""
+    """The VM, role or host that serves the real cluster's first file share witness. No node reads it."""
     omitted_keys: tuple[str, ...] = field(default=(), compare=False)
     """The other keys of the lab file that only an assessment reads, and whose values are not in this definition."""
     accepted_failures: tuple[str, ...] = field(default=(), compare=False)
@@ -486,6 +486,13 @@ class ClusterDefinition:
     def link_of(self, network: str) -> str:
         """Return the link of a group's `network`. Only the networks of the lab file have links of their own."""
         return DEFAULT_LINK if not network or network in self.settings.added_vm_networks else network
+
+    @property
+    def share_server(self) -> str:
+        """The `witness_server`, or "" if the witness was replaced or its server was removed."""
+        names = {*(group.name for group in self.groups), *(node.name for node in self.nodes)}
+        is_first = self.file_witness is FileWitnessKind.FILE_SHARE and not self.witness_name
+        return self.witness_server if is_first and self.witness_server in names else ""
 
     @property
     def has_witness(self) -> bool:

@@ -80,9 +80,8 @@ def _hosts_and_sites(definition: ClusterDefinition) -> dict[str, Any]:
 
 def _share(definition: ClusterDefinition) -> dict[str, str]:
     """Return the path and the server of the file share witness, unless it was replaced or its server was removed."""
-    names = {*(group.name for group in definition.groups), *(node.name for node in definition.nodes)}
     is_first = definition.file_witness is FileWitnessKind.FILE_SHARE and not definition.witness_name
-    if is_first and definition.witness_server in ("", *names):
+    if is_first and definition.witness_server == definition.share_server:
         return {"witness_path": definition.settings.share_path}
     return {"witness_server": ""}
 

@@ -113,6 +113,6 @@ def _ignored(lab: Lab) -> Iterator[str]:
     if any(vm.startup_memory_mb for vm in lab.vms):
         yield "`startup_memory_mb`; each VM starts with its `memory_mb`"
     if lab.witness_server:
-        yield f"the witness share on {lab.witness_server}; only `hvc chaos` makes the witness fail with it"
+        yield f"the witness share on {lab.witness_server}; only a default `hvc chaos` makes the witness fail with it"
     if lab.pool is not None:
         yield "[pool]; the lab has an array that stays up when hosts fail"

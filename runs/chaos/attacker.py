@@ -10,7 +10,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.policy import Priority
-from model.cluster.vocabulary import US_PER_S, GroupState, NodeStatus, ResourceState
+from model.cluster.vocabulary import US_PER_S, DrainStatus, GroupState, NodeStatus, ResourceState
 from model.errors import Failure
 from model.formats.wording import format_seconds, listed
 from model.operations.groups import MoveType
@@ -31,6 +31,8 @@ from .lab import ApplicationUnderTest, ChaosCluster
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
+MAX_MOVE_S: Final = 900.0
+"""How long to wait for a migration. A real lab copies each VM's `active_mb` at the speed of this machine."""
 ROUNDS_PER_RESET: Final = 5
 """How many rounds may add to a group's count of failures, which `thresholds.RELAXED_FAILOVERS` limits."""
 FAILBACK_TYPES: Final[tuple[MoveType, ...]] = ("live", "shutdown")
@@ -206,6 +208,11 @@ class Attacker:
         if attack_round.aim is not None:
             state = await self._clusters[attacks[0].cluster].state()
             attacks = (aimed_at_vms(attacks[0], self._attacks, state.cluster, attack_round.aim),)
+        # A failback may still be under way, and the cluster refuses a second move of the same group.
+        if isinstance(attacks[0].action, Submit) and not await self._until_moves_end(
+            self._clusters[attacks[0].cluster]
+        ):
+            return
         survivable = len(attacks) == 1 and not attacks[0].risk
         active: list[_ActiveAttack] = []
         try:
@@ -283,6 +290,8 @@ class Attacker:
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
         active.no_effect = await self.perform(attack.cluster, active.action, attack.action)
+        if active.no_effect and isinstance(attack.action, Submit) and await self._ends_late(attack):
+            active.no_effect = ""
         for warning in self._clusters[attack.cluster].not_emulated(attack.action):
             self._recorder.note(warning)
         if active.no_effect:
@@ -290,6 +299,35 @@ class Attacker:
             self._recorder.note(f"{attack} had no effect: {active.no_effect}")
         if attack.repair is None:
             self._recorder.end_fault(active.fault, active.no_effect)
+
+    async def _ends_late(self, attack: Attack) -> bool:
+        """Wait for a drain or move that has outlasted its request. Return False if it has failed, or never began."""
+        cluster = self._clusters[attack.cluster]
+        before = (await cluster.state()).cluster
+        if not any(group.moving_to for group in before.groups):
+            return False
+        if not await self._until_moves_end(cluster):
+            return True  # it has begun, and the run has an error
+        after = (await cluster.state()).cluster
+        if attack.kind == "drain":
+            return any(node.name == attack.target and node.drain is DrainStatus.COMPLETED for node in after.nodes)
+        earlier, now = before.group(attack.target), after.group(attack.target)
+        return earlier is not None and now is not None and earlier.owner != now.owner
+
+    async def _until_moves_end(self, cluster: ChaosCluster) -> bool:
+        """Wait until no group moves. If one still does at the limit, record an error and return False."""
+        began_s = self._clock.now_s()
+        report_at_s = began_s + REPORT_EVERY_S
+        while moving := [group.name for group in (await cluster.state()).cluster.groups if group.moving_to]:
+            waited_s = self._clock.now_s() - began_s
+            if self._stop.is_set() or waited_s >= MAX_MOVE_S:
+                self._recorder.error(f"the move of {listed(moving)} had not ended after {waited_s:.0f} s of waiting")
+                return False
+            if self._clock.now_s() >= report_at_s:
+                self._recorder.say(f"  waiting for {listed(moving)} to move")
+                report_at_s += REPORT_EVERY_S
+            await self._clock.sleep(POLL_S)
+        return True
 
     async def _repair(self, active: _ActiveAttack) -> None:
         attack = active.attack

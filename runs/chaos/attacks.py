@@ -189,8 +189,9 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
         if group.desired_online and group.clustered:
             kind = leaving_by(group.policy, cluster.properties)
             kinds[group.name] = MoveKind.QUICK if kind is MoveKind.LIVE and not has_migration_network(cluster) else kind
+    locked = {group.name for group in cluster.groups if group.policy.locked_from_moving}
     operations: list[op.Operation] = [op.Pause(name, drain=True) for name in names]
-    operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items()]
+    operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items() if name not in locked]
     attacks = []
     for operation in operations:
         request = Submit(operation, retry=True)

@@ -44,7 +44,8 @@ class AssessedDesign:
         accepted: The others that it is not known to survive.
         hosts: The survived failure of each host that runs a group, by the host's name.
         needs_placement: The answers hold only while the groups stay on their present hosts.
-        unknown: Why the running lab may differ from the design in its file, or "".
+        spared_guests: The nodes and roles whose random faults would amount to a weakness of their guest cluster.
+        unknown: A weakness that no fault of the run can show, or why the design could not be assessed, or "".
         notes: What belongs next to the result.
     """
 
@@ -52,10 +53,11 @@ class AssessedDesign:
     accepted: tuple[AssessedFailure, ...] = ()
     hosts: Mapping[str, AssessedFailure] = field(default_factory=dict)
     needs_placement: bool = False
+    spared_guests: frozenset[str] = frozenset()
     unknown: str = ""
     notes: tuple[str, ...] = ()
 
     @property
     def spared_targets(self) -> set[str]:
         """The targets that no random fault may have."""
-        return set[str]().union(*(failure.targets for failure in (*self.weaknesses, *self.accepted)))
+        return set(self.spared_guests).union(*(failure.targets for failure in (*self.weaknesses, *self.accepted)))

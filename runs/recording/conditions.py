@@ -172,5 +172,13 @@ def can_keep_quorum_alone(cluster: ClusterView, name: str) -> bool:
 
 def quorum_flaws(cluster: ClusterView) -> list[str]:
     """Describe each node that a healthy cluster cannot lose without losing quorum."""
-    fatal = [node.name for node in cluster.nodes if not node.outside and ends_quorum(cluster, [node.name])]
-    return [f"losing {name} can cost {cluster.definition.name} its quorum" for name in fatal]
+    server = cluster.definition.share_server
+    group = cluster.group(server)
+    share_host = server if group is None else cluster.node_name(group.owner)
+    flaws = []
+    for node in cluster.nodes:
+        has_share = node.name == share_host
+        if not node.outside and ends_quorum(cluster, [node.name], with_witness=has_share):
+            flaw = f"losing {node.name} can cost {cluster.definition.name} its quorum"
+            flaws.append(flaw + ", because the witness share is on it" * has_share)
+    return flaws

@@ -345,7 +345,9 @@ class Recorder(ABC):
         return []
 
     def _is_hopeless(self, failover: OwedFailover) -> bool:
-        """Return True if a failover is overdue. A group that has moved late still gets time to serve."""
+        """Return True if a failover is overdue. A group still gets time to serve after a late move, or a repair."""
+        if self.clock.now_s() - self.timeline.last_change_s < failover.allowed_s:
+            return False
         has_just_moved = bool(failover.new_host) and self.clock.now_s() - failover.moved_s < REQUEST_S
         return self.timeline.is_overdue(failover) and not has_just_moved
 

@@ -172,7 +172,9 @@ def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckRes
     period = Gap(failover.begin_s, min(failover.end_s, timeline.end_s))
     problem = CheckResult(FAILS_OVER, FAILED, "", client=failover.client, period=period)
     has_suffered = failover.ending is FailoverEnding.LEFT_OFFLINE or (down_s > 0 and _stayed_down(timeline, failover))
-    if has_suffered and (reason := failover.impossible(timeline.end_s)):
+    # The assessment says whether a role may wait for its guest node to restart, and knows if that is accepted.
+    may_wait = timeline.design is not None and failover.client not in timeline.clusters[HOSTS].first_conditions
+    if has_suffered and not may_wait and (reason := failover.impossible(timeline.end_s)):
         what = "run" if failover.displaced else "fail over"
         return replace(problem, text=f"{failover.client} cannot {what} while {failover.loss}: {reason}")
     if not timeline.is_overdue(failover):

@@ -34,6 +34,9 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     criteria = timeline.began.criteria
     if criteria is None:
         return CheckResult(TESTED, NOT_CHECKED, "no fault was seen")
+    if timeline.design is not None and timeline.design.accepted and not faults:
+        text = "no fault was injected; those that amount to an accepted weakness are left out"
+        return CheckResult(TESTED, INCONCLUSIVE, text, "accept fewer failures, or choose faults with --kind")
     if not criteria.watch:
         reasons = [f"{fault.began.text}: {fault.no_effect}" for fault in timeline.faults.values() if fault.no_effect]
         text = summarize(["no fault took effect", *reasons], limit=2)

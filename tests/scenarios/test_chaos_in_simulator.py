@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design, simulated_chaos
 from model import operations as op
 from model.lab.lab import Lab
@@ -160,3 +161,36 @@ def test_refused_move_fails_a_run_that_does_not_cover_the_design() -> None:
     verdict = simulated_chaos(lab, replace(SHORT, kinds=("move",)))
     assert outcomes(verdict)[MAINTENANCE] == "failed"
     assert verdict.headline.endswith("the design was not covered")
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("witness.lun = 10", ""), ('lun = 11\nowner = "APP-1"', 'lun = 11\nowner = "APP-1"\npossible = ["APP-1"]')],
+    ids=["no witness", "one possible owner"],
+)
+def test_guest_cluster_that_needs_one_of_its_nodes_passes_only_once_that_is_accepted(old: str, new: str) -> None:
+    lab = example("guest-cluster", old, new)
+    plan = replace(SHORT, seconds=900)
+    (problem,) = simulated_chaos(lab, plan).problems
+    assert (problem.name, problem.outcome) == (SURVIVES, INCONCLUSIVE)
+    assert "the guest cluster APP is not known to survive host APP-1" in problem.text
+
+    accepting = replace(lab, accepted_failures=("host APP-1", "host APP-2", "drain APP-1"))
+    assert list(acceptance.unknown_names(accepting)) == []
+    accepted = simulated_chaos(accepting, plan)
+    assert accepted.problems == []
+    assert "accepted weaknesses: host APP-1" in accepted.headline
+
+
+@pytest.mark.parametrize("server", ["H1", "V1"])
+def test_run_that_kills_hosts_fails_if_one_of_two_has_the_witness_share(server: str) -> None:
+    lab = design(["", ""], [ON_H1], SHARE + f'\nruns_on = "{server}"', TWO_PATHS)
+    (problem,) = simulated_chaos(lab, replace(SHORT, kinds=("kill",))).problems
+    assert problem.outcome is FAILED
+    assert "losing H1 can cost DESIGN its quorum, because the witness share is on it" in problem.text
+
+
+def test_vm_that_is_locked_against_moves_is_no_flaw() -> None:
+    lab = design(["", ""], [ON_H1 + ", locked_from_moving = true", ON_H1], DISK, TWO_PATHS)
+    assert simulated_chaos(lab, replace(SHORT, seconds=300, kinds=("move", "drain"))).problems == []

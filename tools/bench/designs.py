@@ -90,12 +90,14 @@ def compare(seed: int) -> DesignComparison:
     verdicts = {result.verdict for result in weaknesses if not acceptance.is_accepted(lab, result.case)}
     assessed = "fails" if Verdict.FAILS in verdicts else "uncertain" if verdicts else "survives"
     verdict = simulated_chaos(lab, ChaosPlan(USUAL_SECONDS, seed, Criteria()))
+    if assessed == "survives" and weaknesses and not verdict.timeline.faults:
+        assessed = "accepts every fault"  # a run that injects nothing proves nothing
     problem = ""
     # A run on processes knows only the cluster's definition.
     if differing := _weakness_names(lab_of(lab.definition(""))) ^ {str(result.case) for result in weaknesses}:
         problem = f"the file and the running lab differ in the weaknesses {sorted(differing)}"
-    elif assessed == "fails" and verdict.outcome is PASSED:
-        problem = "the run passes, but the design fails"
+    elif assessed in ("fails", "accepts every fault") and verdict.outcome is PASSED:
+        problem = f"the run passes, but the design {assessed}"
     elif assessed == "survives" and verdict.outcome is not PASSED:
         problem = f"the design survives, but: {verdict.problems[0].name}: {verdict.problems[0].text}"
     elif assessed == "fails" and verdict.outcome.value != "failed":

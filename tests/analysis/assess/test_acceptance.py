@@ -11,9 +11,11 @@ from analysis.assess.html_report import format_html
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.lab.lab import Lab
+from model.lab.lab_file import parse
 from model.scenario.actions import Submit
 from model.values import replace
 from runs.chaos.design import AssessedDesign
+from tests.repo.tree import ROOT
 
 from .designs import DISK, SHARE, design
 
@@ -94,3 +96,16 @@ def test_edit_that_withdraws_an_acceptance_is_unknown() -> None:
     running = replace(ONE_PATH, accepted_failures=("path A",))
     assert assessed_design(running, edited=running).unknown == ""
     assert "path A" in assessed_design(running, edited=ONE_PATH).unknown
+
+
+@pytest.mark.search
+def test_guest_cluster_is_assessed_with_the_quorum_that_an_operator_has_set() -> None:
+    lab = parse((ROOT / "examples/labs/guest-cluster.toml").read_text())
+    assert assessed_design(lab).unknown == ""
+    without_witness = StartState((Submit(op.SetQuorum("none")),), leader="")
+    assert "host APP-1" in assessed_design(lab, guest_starts={"APP": without_witness}).unknown
+
+
+def test_guest_cluster_accepts_only_the_failures_of_its_own_nodes() -> None:
+    (cluster,) = parse((ROOT / "examples/labs/guest-cluster.toml").read_text()).nested
+    assert acceptance.for_guest_cluster(cluster, ("host HV-1", "Host APP-1")).accepted_failures == ("Host APP-1",)

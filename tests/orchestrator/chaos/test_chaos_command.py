@@ -22,7 +22,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.recording.judged_run import judged_run
 from orchestrator.recording.recorder import RunRecorder
 from runs.recording.recorder import RecorderOptions
-from runs.verdict.availability import DOWNTIME, SERVED
+from runs.verdict.availability import DOWNTIME, FAILS_OVER, SERVED
 from runs.verdict.history import read_history
 from runs.verdict.records import CommandsExecuted
 from runs.verdict.timeline import RunTimeline
@@ -55,6 +55,16 @@ memory = "32 MiB"
 image = "echo.raw"
 ports = [7]
 readiness = { send = "hello", expect = "hello" }
+"""
+SLOW_MIGRATION = """
+cluster = { name = "SLOW", timing = "lab" }
+properties = { same_subnet_threshold = 20 }
+node = [{ name = "HV-1" }, { name = "HV-2" }]
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
+witness = { lun = 1 }
+adapter = [{ name = "Slow", speed = "1Mbit" }]
+cluster_network = [{ name = "Migration", adapter = "Slow" }, { name = "Other", live_migration = false }]
+vm = [{ name = "Large", lun = 2, owner = "HV-1", active_mb = 200, dirty_mb_per_s = 0 }]
 """
 
 
@@ -272,6 +282,27 @@ def test_run_notices_a_withdrawn_acceptance_and_an_invalid_lab_file(tmp_path: Pa
     assert (invalid.returncode, "only the running lab was assessed" in invalid.stdout) == (Exit.OK, True), (
         invalid.stdout
     )
+
+
+@pytest.mark.parametrize("kind", ["drain", "move"])
+def test_migration_that_outlasts_its_request_has_not_failed(tmp_path: Path, kind: str) -> None:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "lab.toml").write_text(SLOW_MIGRATION)
+    command = [PROGRAM, "chaos", f"--kind={kind}", *ONE_ROUND]
+    try:
+        assert hvc("up").returncode == Exit.OK
+        done = subprocess.run(command, cwd=tmp_path, env=hvc.environment, capture_output=True, text=True, timeout=600)
+    finally:
+        hvc("down", "--purge")
+    assert done.returncode == Exit.OK, done.stderr + done.stdout
+    assert "waiting for Large to move" in done.stderr + done.stdout
+
+
+def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> None:
+    lab.ok("move", "D1", "HyperV-2")
+    lab.ok("set", "group", "D1", "preferred=HyperV-2", "possible=HyperV-2")
+    found = failures(lab, "--watch", "--workload=hvc kill HyperV-2; sleep 30; hvc start HyperV-2")
+    assert list(found) == [FAILS_OVER]
 
 
 def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
