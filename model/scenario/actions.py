@@ -74,6 +74,8 @@ class Submit(Value):
         if isinstance(self.operation, _SEAMLESS):
             return FaultLoss(FaultImpact.NONE)
         match self.operation:
+            case op.Move(name) if any(name in rule.groups and not rule.soft for rule in cluster.rules):
+                return FaultLoss()  # other groups may have to move with it, or make way
             case op.Move(name) | op.RemoveVm(name) | op.RemoveGroup(name) | op.Offline(name):
                 return FaultLoss(group=name)
             case op.PowerVm(name, action) if action != "start":  # a start may take the memory of other VMs

@@ -15,7 +15,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.move_types import leaving_by
-from model.cluster.policy import RestartAction
+from model.cluster.policy import AffinityRule, RestartAction
 from model.cluster.vocabulary import MoveKind
 from model.errors import Exit, Failure, find
 from model.operations.groups import MoveType
@@ -189,18 +189,30 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
         if group.desired_online and group.clustered:
             kind = leaving_by(group.policy, cluster.properties)
             kinds[group.name] = MoveKind.QUICK if kind is MoveKind.LIVE and not has_migration_network(cluster) else kind
-    locked = {group.name for group in cluster.groups if group.policy.locked_from_moving}
+    assert cluster.best is not None, "the lab is healthy"
+    definition = replace(cluster.definition, rules=cluster.best.rules)
+    locked = _held_by_locks(cluster, definition.rules)
     operations: list[op.Operation] = [op.Pause(name, drain=True) for name in names]
     operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items() if name not in locked]
     attacks = []
     for operation in operations:
         request = Submit(operation, retry=True)
-        loss = request.takes_away(cluster.definition)
-        moved = [kinds[operation.vm]] if isinstance(operation, op.Move) else kinds.values()
+        loss = request.takes_away(definition)
+        moved = [kinds[loss.group]] if loss.group else kinds.values()
         if MoveKind.QUICK in moved:  # saving a VM takes as long as its memory needs
             loss = replace(loss, impact=FaultImpact.LASTING)
         attacks.append(Attack(request, loss, cluster=number))
     return attacks
+
+
+def _held_by_locks(cluster: ClusterView, rules: Sequence[AffinityRule]) -> set[str]:
+    """Return the groups that are locked against moves, and those that hard rules tie to them."""
+    held = {group.name for group in cluster.groups if group.policy.locked_from_moving}
+    for _ in rules:  # each pass follows a chain of rules by at least one more
+        for rule in rules:
+            if not rule.soft and not held.isdisjoint(rule.groups):
+                held.update(rule.groups)
+    return held
 
 
 def _spelled(kind: str) -> str:

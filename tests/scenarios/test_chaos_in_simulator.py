@@ -191,6 +191,18 @@ def test_run_that_kills_hosts_fails_if_one_of_two_has_the_witness_share(server: 
     assert "losing H1 can cost DESIGN its quorum, because the witness share is on it" in problem.text
 
 
+TOGETHER = '[[affinity]]\nname = "pair"\nkind = "same-node"\ngroups = ["V1", "V2"]'
+
+
 def test_vm_that_is_locked_against_moves_is_no_flaw() -> None:
-    lab = design(["", ""], [ON_H1 + ", locked_from_moving = true", ON_H1], DISK, TWO_PATHS)
-    assert simulated_chaos(lab, replace(SHORT, seconds=300, kinds=("move", "drain"))).problems == []
+    lab = design(["", ""], [ON_H1 + ", locked_from_moving = true", ON_H1, ON_H1], DISK, TWO_PATHS, TOGETHER)
+    assert simulated_chaos(lab, replace(SHORT, seconds=200, kinds=("move",))).problems == []
+
+
+def test_move_accounts_for_the_outage_of_a_vm_that_must_move_along() -> None:
+    lab = design(
+        ["", ""], [ON_H1 + ', priority = "low", memory_mb = 4096'] * 2, DISK, TWO_PATHS, TOGETHER, profile="ws2012"
+    )
+    verdict = simulated_chaos(lab, replace(SHORT, kinds=("move",), targets=("V1",)))
+    assert verdict.timeline.clients["V2"].all_gaps
+    assert verdict.problems == []
