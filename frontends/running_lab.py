@@ -118,22 +118,31 @@ def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
 def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     """Assess a healthy lab for a chaos run, given a snapshot of each of its clusters. Raises Failure."""
     from analysis.assess.chaos import assessed_design
+    from analysis.assess.real_cluster import with_ignored_keys
 
     hosts, start = running_lab(snapshots[0])
     nested = [running_lab(snapshot) for snapshot in snapshots[1:]]
     lab = combine_labs(hosts, [cluster for cluster, _ in nested])
     guest_starts = {cluster.name: state for cluster, state in nested}
-    ignored = [key for key in snapshots[0].definition.omitted_keys if key != "[[assumption]]"]
+    definition = snapshots[0].definition
+    ignored = [key for key in definition.omitted_keys if key != "[[assumption]]"]
     described = described_lab(driver)
-    if described is None:
-        unknown = f"the lab file sets {listed(ignored)}, which a running lab ignores" if ignored else ""
-        design = assessed_design(lab, start, guest_starts=guest_starts)
-        return replace(design, unknown=unknown or design.unknown)
-    applied = described.applied if ignored else None
-    design = assessed_design(lab, start, guest_starts=guest_starts, described=applied, edited=described.edited)
-    if not described.unread:
-        return design
-    return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))
+    design = assessed_design(
+        lab,
+        start,
+        guest_starts=guest_starts,
+        described=with_ignored_keys(lab, described.applied, definition) if described and ignored else None,
+        edited=described.edited if described else None,
+    )
+    if described is None and ignored:
+        return replace(design, unknown=f"the lab file sets {listed(ignored)}, which a running lab ignores")
+    if definition.share_server and not lab.witness_server:
+        return replace(
+            design, unknown=f"the witness share is on {definition.share_server}, which the lab no longer has"
+        )
+    if described is not None and described.unread:
+        return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))
+    return design
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:

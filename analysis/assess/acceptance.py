@@ -12,7 +12,7 @@ from model.values import replace
 
 from .cases import catalogue_of
 from .headline import unavoidable
-from .result import Assessment, CaseResult, FailureCase, FailureKind, SingleFailure
+from .result import Assessment, CaseResult, FailureCase, SingleFailure
 from .rows import noun_of
 
 MAX_SUGGESTED: Final = 8
@@ -45,14 +45,9 @@ def accepted_names(lab: Lab, assessment: Assessment) -> list[str]:
     return [str(case) for case in cases if case.second is None or singles.isdisjoint(case.parts)]
 
 
-def node_failures(lab: Lab) -> list[SingleFailure]:
-    """Return the loss and the drain of each node of a cluster."""
-    return [failure for failure in catalogue_of(lab) if failure.kind in (FailureKind.HOST, FailureKind.DRAIN)]
-
-
 def for_guest_cluster(cluster: Lab, names: Sequence[str]) -> Lab:
-    """Return a guest cluster that accepts those of its hosts' `accepted_failures` which name its own nodes."""
-    own = set[str]().union(*map(_names, node_failures(cluster)))
+    """Return a guest cluster that accepts those of its hosts' `accepted_failures` which it has itself."""
+    own = set[str]().union(*map(_names, catalogue_of(cluster)))
     return replace(cluster, accepted_failures=tuple(name for name in names if name.lower() in own))
 
 
@@ -60,7 +55,7 @@ def unknown_names(lab: Lab) -> Iterator[str]:
     """Yield a warning for each accepted name that is no failure of the lab, and so accepts nothing."""
     failures = list(catalogue_of(lab))
     for cluster in lab.nested:
-        failures += node_failures(cluster)
+        failures += catalogue_of(cluster)
     known = set[str]().union(*map(_names, failures))
     for name in lab.accepted_failures:
         is_pair = any(word in name for word in (" and ", ", then ", " during "))

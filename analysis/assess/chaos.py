@@ -23,6 +23,7 @@ from .advice import advise
 from .advice_text import commands, describe_state
 from .cases import catalogue_of
 from .conditions import make_leader, take_vote
+from .real_cluster import with_failed_parts
 from .result import Assessment, CaseResult, FailureCase, FailureKind, PlacementScope, Verdict, VmFate
 from .start_state import StartState
 from .trial import NoQuorum
@@ -49,7 +50,7 @@ def assessed_design(
         lab: The lab, with each group's `owner` set to where it runs.
         start: The rest of a running lab's state.
         guest_starts: The same for each guest cluster, by its name.
-        described: The lab of the lab file, if that has keys which a running lab ignores.
+        described: The lab with the keys of its file that a running lab ignores, if there are any.
         edited: The lab of the lab file, if that has edits which were not applied.
 
     Raises:
@@ -84,10 +85,12 @@ def assessed_design(
         design = _compared(design, lab, difference, _without_stops(lab, start))
     if described is not None:
         keys = listed(described.definition("").omitted_keys)
-        design = _compared(design, described, f"with {keys} from the lab file, which a running lab ignores")
+        difference = f"with {keys} from the lab file, which a running lab ignores"
+        design = _compared(design, described, difference, _with_failed_parts(described, start))
     if edited is not None:
-        design = _compared(design, edited, "with the edits of the lab file that `hvc up` has not applied")
-        design = _with_guest_clusters(design, edited, {})
+        difference = "with the edits of the lab file that `hvc up` has not applied"
+        design = _compared(design, edited, difference)
+        design = _with_guest_clusters(design, edited, {}, difference)
     return design
 
 
@@ -101,6 +104,15 @@ def _stops(lab: Lab, start: StartState) -> dict[Action, str]:
 def _without_stops(lab: Lab, start: StartState) -> StartState:
     stops = _stops(lab, start)
     return replace(start, requests=tuple(request for request in start.requests if request not in stops))
+
+
+def _with_failed_parts(lab: Lab, start: StartState | None) -> StartState | None:
+    """Return the state of a running lab with its stopped VMs running, and with the parts down that its file says."""
+    if start is None:
+        return None
+    start = _without_stops(lab, start)
+    failed = with_failed_parts(lab, None)
+    return start if failed is None else StartState(start.requests, failed.leader, (*start.faults, *failed.faults))
 
 
 def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartState | None = None) -> AssessedDesign:
@@ -137,30 +149,33 @@ def _compared(design: AssessedDesign, other: Lab, difference: str, start: StartS
     return replace(design, accepted=tuple(accepted.values()), notes=(*design.notes, note))
 
 
-def _with_guest_clusters(design: AssessedDesign, lab: Lab, starts: Mapping[str, StartState]) -> AssessedDesign:
-    """Add what the guest clusters do not survive: the lasting loss or the drain of a node.
+def _with_guest_clusters(
+    design: AssessedDesign, lab: Lab, starts: Mapping[str, StartState], difference: str = ""
+) -> AssessedDesign:
+    """Add the weaknesses of the guest clusters themselves, such as the lasting loss of a node.
 
-    The hosts' assessment lacks these, because it expects a guest node to restart. No random fault may amount to them.
+    The hosts' assessment lacks those, because it expects a guest node to restart. No random fault may amount to them.
     """
+    injected = {failure.name for failure in design.weaknesses}
     accepted = {failure.name: failure for failure in design.accepted}
     spared = set(design.spared_guests)
     unknown = design.unknown
     for cluster in lab.nested:
-        cases = [FailureCase(failure) for failure in acceptance.node_failures(cluster)]
-        start = _without_stops(cluster, starts[cluster.name]) if cluster.name in starts else None
+        start = starts.get(cluster.name)
+        stopped = [] if start is None else list(_stops(cluster, start).values())
         unaccepted = []
-        for result in acceptance.weaknesses(engine.assess(cluster, cases, start=start)):
+        assessment = engine.assess(cluster, start=start and _without_stops(cluster, start))
+        for result in acceptance.weaknesses(assessment):
             name = str(result.case)
             spared.update(_targets(result, ()))
             if acceptance.is_accepted(lab, result.case):
                 accepted.setdefault(name, AssessedFailure(name, _PREDICTIONS[result.verdict], actions=()))
-            else:
+            elif name not in injected:
                 unaccepted.append(name)
         if unaccepted and not unknown:
-            unknown = (
-                f"the guest cluster {cluster.name} is not known to survive {listed(unaccepted)}, "
-                f"as `hvc assess --lab {lab.name}/{cluster.name}` shows"
-            )
+            shown = f"as `hvc assess --lab {lab.name}/{cluster.name}` shows"
+            when = f"with {listed(stopped)} running again" if stopped else difference or shown
+            unknown = f"the guest cluster {cluster.name} is not known to survive {listed(unaccepted)}, {when}"
     return replace(design, accepted=tuple(accepted.values()), spared_guests=frozenset(spared), unknown=unknown)
 
 

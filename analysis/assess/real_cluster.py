@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
 from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
@@ -38,6 +39,34 @@ def with_failed_parts(lab: Lab, start: StartState | None) -> StartState | None:
     if failed_hosts:  # the cluster still runs, so a survivor kept its vote in every tie
         leader = next((node.name for node in _working_hosts(lab) if node.weight), "")
     return StartState((), leader, tuple(dict.fromkeys(faults)))
+
+
+def with_ignored_keys(running: Lab, described: Lab, definition: ClusterDefinition) -> Lab:
+    """Return a running lab with those keys of its lab file that it ignores. `definition` is its present definition.
+
+    A VM whose memory an operator has changed loses its `startup_memory`.
+    """
+    hosts = {node.name: node for node in described.nodes}
+    nodes = []
+    for node in running.nodes:
+        host = node if node.outside else hosts.get(node.name, node)
+        nodes.append(replace(node, failed=host.failed, paused=host.paused))
+    described_vms = {definition.present_name(vm.name): vm for vm in described.vms}
+    vms = []
+    for vm in running.vms:
+        earlier = described_vms.get(vm.name, vm)
+        has_same_memory = earlier.role.vm.memory_mb == vm.role.vm.memory_mb
+        vms.append(replace(vm, startup_memory_mb=earlier.startup_memory_mb if has_same_memory else 0))
+    return replace(
+        running,
+        nodes=tuple(nodes),
+        vms=tuple(vms),
+        witness_failed=described.witness_failed and definition.has_witness,
+        failed_luns=tuple(volume.lun for volume in running.volumes if volume.lun in described.failed_luns),
+        failed_buses=tuple(bus for bus in running.buses if bus in described.failed_buses),
+        pool=described.pool,
+        unknowns=described.unknowns,
+    )
 
 
 def _working_hosts(lab: Lab) -> list[LabNode]:

@@ -489,10 +489,16 @@ class ClusterDefinition:
 
     @property
     def share_server(self) -> str:
-        """The `witness_server`, or "" if the witness was replaced or its server was removed."""
-        names = {*(group.name for group in self.groups), *(node.name for node in self.nodes)}
-        is_first = self.file_witness is FileWitnessKind.FILE_SHARE and not self.witness_name
-        return self.witness_server if is_first and self.witness_server in names else ""
+        """The present name of the `witness_server`, or "" if the witness was replaced. It may have been removed."""
+        if self.file_witness is not FileWitnessKind.FILE_SHARE or self.witness_name:
+            return ""
+        return self.present_name(self.witness_server)
+
+    def present_name(self, name: str) -> str:
+        """Return the name that a group of the lab file has after any renaming. Other names are returned as they are."""
+        if any(group.name == name for group in self.groups):
+            return name
+        return next((group.name for group in self.groups if group.key.rpartition("/")[0] == name), name)
 
     @property
     def has_witness(self) -> bool:

@@ -81,8 +81,9 @@ def _hosts_and_sites(definition: ClusterDefinition) -> dict[str, Any]:
 def _share(definition: ClusterDefinition) -> dict[str, str]:
     """Return the path and the server of the file share witness, unless it was replaced or its server was removed."""
     is_first = definition.file_witness is FileWitnessKind.FILE_SHARE and not definition.witness_name
-    if is_first and definition.witness_server == definition.share_server:
-        return {"witness_path": definition.settings.share_path}
+    names = {*(group.name for group in definition.groups), *(node.name for node in definition.nodes)}
+    if is_first and definition.share_server in ("", *names):
+        return {"witness_path": definition.settings.share_path, "witness_server": definition.share_server}
     return {"witness_server": ""}
 
 

@@ -47,6 +47,8 @@ def described_lab(driver: Driver) -> DescribedLab | None:
                 return _read(driver.directory.path)
             case InContainer():
                 return _read(driver.folder)
+            case Compose() if project_record.DEFINITION.exists():  # in the project's `console` container
+                return _read(project_record.DEFINITION.parent)
             case Compose():
                 with tempfile.TemporaryDirectory(prefix="hvc-record-") as folder:
                     compose_projects.copy_out(driver.project, project_record.DEFINITION.parent, Path(folder))

@@ -97,6 +97,9 @@ def check_maintenance(timeline: RunTimeline) -> CheckResult | None:
             problems.append(CheckResult(MAINTENANCE, INCONCLUSIVE, text, IDLE_MACHINE))
         else:
             problems.append(CheckResult(MAINTENANCE, FAILED, text, "see `hvc assess`", period=period))
+    if timeline.errors and operations and operations[-1] is list(timeline.faults.values())[-1]:
+        text = f"the run ended with an error at {operations[-1].began.text}"
+        problems.append(CheckResult(MAINTENANCE, INCONCLUSIVE, text, "run it again"))
     if problems:
         return worst_of(problems)
     return CheckResult(MAINTENANCE, PASSED, count(len(operations), "operation")) if operations else None

@@ -8,6 +8,7 @@ from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design
 from analysis.assess.engine import assess
 from analysis.assess.html_report import format_html
+from analysis.assess.real_cluster import with_ignored_keys
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.lab.lab import Lab
@@ -106,6 +107,34 @@ def test_guest_cluster_is_assessed_with_the_quorum_that_an_operator_has_set() ->
     assert "host APP-1" in assessed_design(lab, guest_starts={"APP": without_witness}).unknown
 
 
-def test_guest_cluster_accepts_only_the_failures_of_its_own_nodes() -> None:
+def test_guest_cluster_accepts_only_its_own_failures() -> None:
     (cluster,) = parse((ROOT / "examples/labs/guest-cluster.toml").read_text()).nested
     assert acceptance.for_guest_cluster(cluster, ("host HV-1", "Host APP-1")).accepted_failures == ("Host APP-1",)
+
+
+@pytest.mark.search
+def test_guest_cluster_that_needs_its_witness_is_unknown() -> None:
+    text = (ROOT / "examples/labs/guest-cluster.toml").read_text()
+    text = text.replace("witness.lun = 10", 'witness.lun = 10\nprofile = "ws2008r2"')
+    lab = parse(text.replace('name = "APP-2"', 'name = "APP-2"\nweight = 0'))
+    found = assessed_design(replace(lab, accepted_failures=("host APP-1", "host HV-1", "host HV-2")))
+    assert "APP is not known to survive witness Disk Witness" in found.unknown
+
+
+def test_key_that_a_running_lab_ignores_counts_together_with_the_changes_of_an_operator() -> None:
+    def lab(*vms: str) -> Lab:
+        return design(["memory_mb = 16384"] * 2, vms, DISK, "[san]\npaths = 2")
+
+    described = lab('owner = "H1", memory_mb = 2048, startup_memory_mb = 8192', 'owner = "H2", memory_mb = 4096')
+    for memory_mb, is_weak in ((4096, False), (12288, True)):
+        running = lab('owner = "H1", memory_mb = 2048', f'owner = "H2", memory_mb = {memory_mb}')
+        combined = with_ignored_keys(running, described, running.definition(""))
+        found = assessed_design(running, StartState((), leader=""), described=combined)
+        assert (found.weaknesses, "host H1" in found.unknown) == ((), is_weak)
+
+
+def test_host_that_the_file_calls_failed_is_down_in_the_state_of_the_running_lab() -> None:
+    running = design(["", ""], ['owner = "H1"'], DISK, "[san]\npaths = 2")
+    described = design(["", "failed = true"], ['owner = "H1"'], DISK, "[san]\npaths = 2")
+    combined = with_ignored_keys(running, described, running.definition(""))
+    assert "host H1" in assessed_design(running, StartState((), leader="H2"), described=combined).unknown

@@ -28,6 +28,7 @@ from runs.verdict.records import CommandsExecuted
 from runs.verdict.timeline import RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
+from tests.analysis.assess.designs import SHARE, design_text
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.repo.tree import ROOT
@@ -303,6 +304,24 @@ def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> Non
     lab.ok("set", "group", "D1", "preferred=HyperV-2", "possible=HyperV-2")
     found = failures(lab, "--watch", "--workload=hvc kill HyperV-2; sleep 30; hvc start HyperV-2")
     assert list(found) == [FAILS_OVER]
+
+
+def test_witness_share_stays_on_its_vm_after_a_rename_and_is_unknown_after_a_removal(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    vms = ['owner = "H1"', 'owner = "H2"']
+    text = design_text(["", ""], vms, 'timing = "lab"', SHARE + '\nruns_on = "V1"', "[san]\npaths = 2")
+    (tmp_path / "lab.toml").write_text(patient(text))
+    try:
+        for command in ("up", "power V1 shut-down", "vm rename V1 Files", "online Files"):
+            assert hvc(*command.split()).returncode == Exit.OK
+        renamed = hvc("assess", "--require=hosts")
+        for command in ("power Files shut-down", "remove vm Files"):
+            assert hvc(*command.split()).returncode == Exit.OK
+        removed = hvc("chaos", *ONE_ROUND)
+    finally:
+        hvc("down", "--purge")
+    assert (renamed.returncode, "share is on Files" in renamed.stdout) == (Exit.FAILED, True), renamed.stdout
+    assert (removed.returncode, "no longer has" in removed.stdout) == (Exit.INCONCLUSIVE, True), removed.stdout
 
 
 def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
