@@ -117,7 +117,7 @@ def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
 
 def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     """Assess a healthy lab for a chaos run, given a snapshot of each of its clusters. Raises Failure."""
-    from analysis.assess.chaos import assessed_design
+    from analysis.assess.chaos import assessed_design, ignored_keys
     from analysis.assess.real_cluster import with_ignored_keys
 
     hosts, start = running_lab(snapshots[0])
@@ -125,13 +125,14 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     lab = combine_labs(hosts, [cluster for cluster, _ in nested])
     guest_starts = {cluster.name: state for cluster, state in nested}
     definition = snapshots[0].definition
-    ignored = [key for key in definition.omitted_keys if key != "[[assumption]]"]
+    ignored = ignored_keys(definition)
     described = described_lab(driver)
     design = assessed_design(
         lab,
         start,
         guest_starts=guest_starts,
         described=with_ignored_keys(lab, described.applied, definition) if described and ignored else None,
+        first_hosts=_first_hosts(described.applied, definition) if described else None,
         edited=described.edited if described else None,
     )
     if described is None and ignored:
@@ -143,6 +144,16 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     if described is not None and described.unread:
         return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))
     return design
+
+
+def _first_hosts(described: Lab, definition: ClusterDefinition) -> dict[str, str]:
+    """Return the `owner` of each VM that has one in the lab file, by the VM's present name."""
+    hosts = {node.id: node.name for node in described.nodes}
+    first_hosts = {}
+    for vm in described.vms:
+        if vm.role.owner and not vm.owner_assumed:
+            first_hosts[definition.present_name(vm.name)] = hosts[vm.role.owner]
+    return first_hosts
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
 from model.formats.wording import listed
 from model.lab.lab import Lab
@@ -42,6 +43,7 @@ def assessed_design(
     *,
     guest_starts: Mapping[str, StartState] | None = None,
     described: Lab | None = None,
+    first_hosts: Mapping[str, str] | None = None,
     edited: Lab | None = None,
 ) -> AssessedDesign:
     """Assess the single failures of a lab for a chaos run.
@@ -51,6 +53,7 @@ def assessed_design(
         start: The rest of a running lab's state.
         guest_starts: The same for each guest cluster, by its name.
         described: The lab with the keys of its file that a running lab ignores, if there are any.
+        first_hosts: The `owner` that the lab file gives to each VM, by their names.
         edited: The lab of the lab file, if that has edits which were not applied.
 
     Raises:
@@ -84,14 +87,36 @@ def assessed_design(
         difference = f"with {listed(list(stops.values()))} running again"
         design = _compared(design, lab, difference, _without_stops(lab, start))
     if described is not None:
-        keys = listed(described.definition("").omitted_keys)
+        keys = listed(ignored_keys(described.definition("")))
         difference = f"with {keys} from the lab file, which a running lab ignores"
         design = _compared(design, described, difference, _with_failed_parts(described, start))
+        design = replace(design, needs_placement=True)
+    # Earlier faults may have left the VMs where a weakness does not show.
+    if (placed := _on_hosts(described or lab, first_hosts or {})) is not None:
+        difference = "with each VM on its `owner` from the lab file"
+        design = _compared(design, placed, difference, _with_failed_parts(placed, start))
     if edited is not None:
         difference = "with the edits of the lab file that `hvc up` has not applied"
         design = _compared(design, edited, difference)
         design = _with_guest_clusters(design, edited, {}, difference)
     return design
+
+
+def ignored_keys(definition: ClusterDefinition) -> list[str]:
+    """Return the keys of a lab file that a running lab ignores, and that can change a verdict."""
+    return [key for key in definition.omitted_keys if key != "[[assumption]]"]
+
+
+def _on_hosts(lab: Lab, hosts: Mapping[str, str]) -> Lab | None:
+    """Return a lab with its VMs on these hosts, as far as those are possible owners, or None if that moves no VM."""
+    ids = {node.name: node.id for node in lab.nodes if not node.outside}
+    vms = []
+    for vm in lab.vms:
+        owner = ids.get(hosts.get(vm.name, ""))
+        can_move = owner is not None and vm.role.clustered and owner in (vm.role.possible or ids.values())
+        vms.append(replace(vm, role=replace(vm.role, owner=owner)) if can_move else vm)
+    has_moved = any(new.role.owner != old.role.owner for new, old in zip(vms, lab.vms, strict=True))
+    return replace(lab, vms=tuple(vms)) if has_moved else None
 
 
 def _stops(lab: Lab, start: StartState) -> dict[Action, str]:

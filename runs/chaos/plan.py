@@ -119,6 +119,7 @@ async def play(
         opening = Opening(clusters[0], attacker, recorder, schedule, stop)
         await opening.run(_opening_failures(design, hosts, recorder))
         if opening.has_confirmed:
+            await attacker.fail_back()  # on other hosts, the VMs could hide the weakness from the next run
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
     else:

@@ -32,6 +32,8 @@ class FaultSchedule:
         self._groups: set[str] = set()
         for cluster in clusters:
             self._groups.update(group.name for group in cluster.groups)
+            if cluster.file_witness is not None:  # a step brings it online like a group
+                self._groups.add(cluster.file_witness.resource_name)
         self._volumes = {volume.name for volume in clusters[0].volumes}
         self._caught_up_s = clock.now_s()
 

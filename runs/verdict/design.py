@@ -50,7 +50,7 @@ def check_design(timeline: RunTimeline, design: DesignAssessed) -> CheckResult:
     if untried := [name for name in design.failures if name not in tried_names]:
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, f"the run ended before {listed(untried)}", "run it again"))
     if design.unknown:
-        remedy = "see `hvc assess`; remove the cause, or add the weakness to `accepted_failures` and run `hvc up`"
+        remedy = "see `hvc assess FILE`; remove the cause, or add the weakness to `accepted_failures`, and run `hvc up`"
         problems.append(CheckResult(SURVIVES, INCONCLUSIVE, design.unknown, remedy))
     if problems:
         return worst_of(problems)

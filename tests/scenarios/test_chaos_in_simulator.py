@@ -13,7 +13,9 @@ from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillProcess
 from model.values import replace
+from orchestrator.waiting import RealClock
 from runs.chaos.plan import ChaosPlan
+from runs.recording.schedule import FaultSchedule
 from runs.verdict.availability import RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.design import MAINTENANCE, SURVIVES
@@ -206,3 +208,19 @@ def test_move_accounts_for_the_outage_of_a_vm_that_must_move_along() -> None:
     verdict = simulated_chaos(lab, replace(SHORT, kinds=("move",), targets=("V1",)))
     assert verdict.timeline.clients["V2"].all_gaps
     assert verdict.problems == []
+
+
+@pytest.mark.search
+def test_failed_run_leaves_the_vms_where_the_next_run_fails_too() -> None:
+    vms = ['owner = "H1", memory_mb = 4096', 'owner = "H2", memory_mb = 2048', 'owner = "H3", memory_mb = 2048']
+    verdict = simulated_chaos(design(["memory_mb = 5120"] * 3, vms, DISK, TWO_PATHS), SHORT)
+    assert verdict.outcome is FAILED
+    hosts = {vm: condition.host for vm, condition in verdict.timeline.clusters[HOSTS].conditions.items()}
+    assert hosts == {"V1": "H1", "V2": "H2", "V3": "H3"}
+
+
+def test_replay_has_the_step_that_brings_a_file_witness_online() -> None:
+    definition = design(["", ""], [ON_H1], SHARE).definition("")
+    schedule = FaultSchedule([definition], RealClock())
+    schedule.action(Submit(op.Online("File Share Witness"), retry=True))
+    assert (len(schedule.steps), schedule.omitted) == (1, [])

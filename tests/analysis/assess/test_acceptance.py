@@ -138,3 +138,12 @@ def test_host_that_the_file_calls_failed_is_down_in_the_state_of_the_running_lab
     described = design(["", "failed = true"], ['owner = "H1"'], DISK, "[san]\npaths = 2")
     combined = with_ignored_keys(running, described, running.definition(""))
     assert "host H1" in assessed_design(running, StartState((), leader="H2"), described=combined).unknown
+
+
+def test_vms_that_have_left_their_hosts_do_not_hide_a_weakness() -> None:
+    vms = ['owner = "H1", memory_mb = 4096', *['owner = "H3", memory_mb = 2048'] * 2]
+    drifted = design(["memory_mb = 5120"] * 3, vms, DISK, "[san]\npaths = 2")
+    start = StartState((), leader="")
+    assert assessed_design(drifted, start, first_hosts={"V2": "H3"}) == assessed_design(drifted, start)
+    found = assessed_design(drifted, start, first_hosts={"V2": "H2"})
+    assert (found.weaknesses, "host H1" in found.unknown) == ((), True)
