@@ -117,43 +117,34 @@ def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
 
 def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     """Assess a healthy lab for a chaos run, given a snapshot of each of its clusters. Raises Failure."""
-    from analysis.assess.chaos import assessed_design, ignored_keys
-    from analysis.assess.real_cluster import with_ignored_keys
+    from analysis.assess.chaos import assessed_design
+    from analysis.assess.lab_forms import LabForm, ignored_keys
 
-    hosts, start = running_lab(snapshots[0])
-    nested = [running_lab(snapshot) for snapshot in snapshots[1:]]
-    lab = combine_labs(hosts, [cluster for cluster, _ in nested])
-    guest_starts = {cluster.name: state for cluster, state in nested}
+    clusters = [running_lab(snapshot) for snapshot in snapshots]
+    lab = _combined([cluster for cluster, _ in clusters])
+    running = LabForm(lab, {cluster.name: start for cluster, start in clusters})
     definition = snapshots[0].definition
     ignored = ignored_keys(definition)
     described = described_lab(driver)
-    design = assessed_design(
-        lab,
-        start,
-        guest_starts=guest_starts,
-        described=with_ignored_keys(lab, described.applied, definition) if described and ignored else None,
-        first_hosts=_first_hosts(described.applied, definition) if described else None,
-        edited=described.edited if described else None,
-    )
+    if described is None:  # the definitions still have the first owners
+        defined = _combined([lab_of(snapshot.definition) for snapshot in snapshots])
+        design = assessed_design(running, defined)
+    else:
+        design = assessed_design(running, described.applied, described.edited)
     if described is None and ignored:
         return replace(design, unknown=f"the lab file sets {listed(ignored)}, which a running lab ignores")
     if definition.share_server and not lab.witness_server:
         return replace(
             design, unknown=f"the witness share is on {definition.share_server}, which the lab no longer has"
         )
-    if described is not None and described.unread:
-        return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {described.unread}"))
+    unread = "the lab's record cannot be read" if described is None else described.unread
+    if unread:
+        return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {unread}"))
     return design
 
 
-def _first_hosts(described: Lab, definition: ClusterDefinition) -> dict[str, str]:
-    """Return the `owner` of each VM that has one in the lab file, by the VM's present name."""
-    hosts = {node.id: node.name for node in described.nodes}
-    first_hosts = {}
-    for vm in described.vms:
-        if vm.role.owner and not vm.owner_assumed:
-            first_hosts[definition.present_name(vm.name)] = hosts[vm.role.owner]
-    return first_hosts
+def _combined(clusters: Sequence[Lab]) -> Lab:
+    return combine_labs(clusters[0], clusters[1:])
 
 
 def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
@@ -168,7 +159,7 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
         sized = tuple(replace(lun, size_bytes=blocks[lun.id] * BLOCK_BYTES) for lun in lab.luns)
         nodes = tuple(_with_transports(node, snapshot) for node in lab.nodes)
         labs.append(replace(lab, nodes=nodes, luns=sized, assumptions=(), witness_server=""))
-    return at_time_scale(combine_labs(labs[0], labs[1:]), 1.0)
+    return at_time_scale(_combined(labs), 1.0)
 
 
 def scenario_of(name: str, result: ChaosResult) -> Scenario:

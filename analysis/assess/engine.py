@@ -58,7 +58,8 @@ class Assessor:
     """
 
     def __init__(self, lab: Lab, start: StartState | None = None) -> None:
-        is_running, start = start is not None, with_failed_parts(lab, start)
+        is_placed = start is not None and start.is_placed
+        start = with_failed_parts(lab, start)
         self._lab, self._start = lab, start
         self._cluster, self._catalogue = lab.definition(""), catalogue_of(lab)
         self._losses: dict[FailureCase, list[tuple[HostLoss, ...]]] = {}  # of each case that `result` has computed
@@ -67,7 +68,7 @@ class Assessor:
             self._failovers = None if lab.nested else Failovers(lab, start)
         started = self._failovers or self._simulator
         assumed = {vm.name for vm in lab.vms if vm.owner_assumed}
-        self.placement = started.placement if is_running else with_known_hosts(started.placement, assumed)
+        self.placement = started.placement if is_placed else with_known_hosts(started.placement, assumed)
         floating = {vm.name for alike in self.placement.floating for vm in alike}
         if self._failovers is not None and not self.placement.agrees_with(started.placement):
             started = self._failovers = Failovers(lab, start, last=floating)

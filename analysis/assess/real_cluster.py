@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
-from model.cluster.definition import ClusterDefinition
 from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
 from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
@@ -41,11 +40,12 @@ def with_failed_parts(lab: Lab, start: StartState | None) -> StartState | None:
     return StartState((), leader, tuple(dict.fromkeys(faults)))
 
 
-def with_ignored_keys(running: Lab, described: Lab, definition: ClusterDefinition) -> Lab:
-    """Return a running lab with those keys of its lab file that it ignores. `definition` is its present definition.
+def with_ignored_keys(running: Lab, described: Lab) -> Lab:
+    """Return a running lab with those keys of its lab file that it ignores.
 
     A VM whose memory an operator has changed loses its `startup_memory`.
     """
+    definition = running.definition("")
     hosts = {node.name: node for node in described.nodes}
     nodes = []
     for node in running.nodes:

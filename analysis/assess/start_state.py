@@ -16,12 +16,14 @@ class StartState:
         leader: The node that leads, and so holds the witness, or "" for any.
         faults: What is dead, paused or disconnected.
         without_vote: The node that has lost its vote to break a tie, or "".
+        is_placed: Whether each VM is known to run on its `owner`. Otherwise the VMs start as those of a lab file do.
     """
 
     requests: tuple[Action, ...]
     leader: str
     faults: tuple[Action, ...] = ()
     without_vote: str = ""
+    is_placed: bool = True
 
     @property
     def degraded(self) -> bool:

@@ -254,6 +254,8 @@ class Lab:
     assumptions: tuple[Assumption, ...] = ()
     unknowns: tuple[Assumption, ...] = ()
     accepted_failures: tuple[str, ...] = ()
+    is_guest_cluster: bool = False
+    """Whether this is a guest cluster that is assessed by itself, with the `accepted_failures` of its hosts."""
 
     @property
     def own_witness(self) -> FileWitnessKind | None:

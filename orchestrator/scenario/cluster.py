@@ -52,11 +52,11 @@ class ClusterUnderTest:
     async def state(self, *, clients: bool = False) -> LabState:
         return (await (self.observer.snapshot() if clients else self.observer.poll_all())).lab_state()
 
-    async def perform(self, action: Action) -> str:
+    async def perform(self, action: Action) -> Injection:
         before = self.injector.fault_state()
         await self.injector.inject(action)
         await self.injector.until_answered()
-        return Injection(self.injector.fault_state() != before, self.injector.last_reply, ()).why_no_effect(action)
+        return Injection(self.injector.fault_state() != before, self.injector.last_reply, ())
 
     async def with_vm_names(self, fault: GuestFault) -> GuestFault:
         return await self.injector.with_vm_names(fault)

@@ -11,14 +11,17 @@ from typing import Final
 from model import operations as op
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S, DrainStatus, GroupState, NodeStatus, ResourceState
-from model.errors import Failure
+from model.errors import Exit, Failure
 from model.formats.wording import format_seconds, listed
+from model.operations.definition import UNKNOWN_OUTCOME
 from model.operations.groups import MoveType
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import FaultImpact, GuestFault, PauseGuests, ResumeGuests
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
 from model.scenario.nested import targets_nested
+from model.scenario.replies import NO_REPLY
 from model.status import health
+from model.status.cluster_view import ClusterView
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.failovers import FailoverEnding
@@ -209,10 +212,8 @@ class Attacker:
             state = await self._clusters[attacks[0].cluster].state()
             attacks = (aimed_at_vms(attacks[0], self._attacks, state.cluster, attack_round.aim),)
         # A failback may still be under way, and the cluster refuses a second move of the same group.
-        if isinstance(attacks[0].action, Submit) and not await self._until_moves_end(
-            self._clusters[attacks[0].cluster]
-        ):
-            return
+        if isinstance(attacks[0].action, Submit):
+            await self._until_moves_end(self._clusters[attacks[0].cluster])
         survivable = len(attacks) == 1 and not attacks[0].risk
         active: list[_ActiveAttack] = []
         try:
@@ -285,13 +286,30 @@ class Attacker:
     async def perform(self, cluster: int, action: Action, step: Action | None = None) -> str:
         """Perform an action, and record it or `step`. Return why it did not take effect, or "". Raises Failure."""
         self._schedule.action(step or action)
-        return await self._clusters[cluster].perform(action)
+        if isinstance(action, Submit) and isinstance(action.operation, op.Move | op.Pause):
+            return await self._migrate(self._clusters[cluster], action, action.operation)
+        injection = await self._clusters[cluster].perform(action)
+        return injection.why_no_effect(action)
+
+    async def _migrate(self, cluster: ChaosCluster, request: Submit, operation: op.Move | op.Pause) -> str:
+        """Perform a move or drain, and follow it to its end if it outlasts its request."""
+        before = (await cluster.state()).cluster
+        injection = await cluster.perform(request)
+        no_effect = injection.why_no_effect(request)
+        reply = injection.reply()
+        if reply is not None and reply.code not in (NO_REPLY, *UNKNOWN_OUTCOME):
+            return no_effect
+        after = await self._until_moves_end(cluster)
+        if isinstance(operation, op.Pause):
+            drained = [node.name for node in after.nodes if node.drain is DrainStatus.COMPLETED]
+            return "" if operation.name in drained else no_effect
+        earlier, now = before.group(operation.vm), after.group(operation.vm)
+        has_moved = earlier is not None and now is not None and earlier.owner != now.owner
+        return "" if has_moved else no_effect
 
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
         active.no_effect = await self.perform(attack.cluster, active.action, attack.action)
-        if active.no_effect and isinstance(attack.action, Submit) and await self._ends_late(attack):
-            active.no_effect = ""
         for warning in self._clusters[attack.cluster].not_emulated(attack.action):
             self._recorder.note(warning)
         if active.no_effect:
@@ -300,34 +318,24 @@ class Attacker:
         if attack.repair is None:
             self._recorder.end_fault(active.fault, active.no_effect)
 
-    async def _ends_late(self, attack: Attack) -> bool:
-        """Wait for a drain or move that has outlasted its request. Return False if it has failed, or never began."""
-        cluster = self._clusters[attack.cluster]
-        before = (await cluster.state()).cluster
-        if not any(group.moving_to for group in before.groups):
-            return False
-        if not await self._until_moves_end(cluster):
-            return True  # it has begun, and the run has an error
-        after = (await cluster.state()).cluster
-        if attack.kind == "drain":
-            return any(node.name == attack.target and node.drain is DrainStatus.COMPLETED for node in after.nodes)
-        earlier, now = before.group(attack.target), after.group(attack.target)
-        return earlier is not None and now is not None and earlier.owner != now.owner
-
-    async def _until_moves_end(self, cluster: ChaosCluster) -> bool:
-        """Wait until no group moves. If one still does at the limit, record an error and return False."""
+    async def _until_moves_end(self, cluster: ChaosCluster) -> ClusterView:
+        """Wait until no group moves or drains, and return the cluster then. Raises Failure at the limit."""
         began_s = self._clock.now_s()
         report_at_s = began_s + REPORT_EVERY_S
-        while moving := [group.name for group in (await cluster.state()).cluster.groups if group.moving_to]:
+        while True:
+            view = (await cluster.state()).cluster
+            moving = [group.name for group in view.groups if group.moving_to]
+            draining = [f"the VMs of {node.name}" for node in view.nodes if node.drain is DrainStatus.IN_PROGRESS]
+            if not moving and not draining:
+                return view
+            names = listed(moving or draining)
             waited_s = self._clock.now_s() - began_s
             if self._stop.is_set() or waited_s >= MAX_MOVE_S:
-                self._recorder.error(f"the move of {listed(moving)} had not ended after {waited_s:.0f} s of waiting")
-                return False
+                raise Failure(Exit.TIMEOUT, f"the move of {names} had not ended after {waited_s:.0f} s of waiting")
             if self._clock.now_s() >= report_at_s:
-                self._recorder.say(f"  waiting for {listed(moving)} to move")
+                self._recorder.say(f"  waiting for {names} to move")
                 report_at_s += REPORT_EVERY_S
             await self._clock.sleep(POLL_S)
-        return True
 
     async def _repair(self, active: _ActiveAttack) -> None:
         attack = active.attack

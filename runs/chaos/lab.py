@@ -9,6 +9,7 @@ from model.cluster.definition import ClusterDefinition
 from model.scenario.actions import Action
 from model.scenario.faults import GuestFault
 from model.status.health import LabState
+from runs.scenario.lab import Injection
 
 
 class ChaosCluster(Protocol):
@@ -21,8 +22,8 @@ class ChaosCluster(Protocol):
         """Return its present state. With `clients`, also check that its groups serve."""
         ...
 
-    async def perform(self, action: Action) -> str:
-        """Inject a fault, or send an operation and wait for its reply. Return why it had no effect, or ""."""
+    async def perform(self, action: Action) -> Injection:
+        """Inject a fault, or send an operation and wait for its reply."""
         ...
 
     async def with_vm_names(self, fault: GuestFault) -> GuestFault:

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from model.errors import Failure
 from model.formats.counts import count
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
@@ -119,7 +120,10 @@ async def play(
         opening = Opening(clusters[0], attacker, recorder, schedule, stop)
         await opening.run(_opening_failures(design, hosts, recorder))
         if opening.has_confirmed:
-            await attacker.fail_back()  # on other hosts, the VMs could hide the weakness from the next run
+            try:
+                await attacker.fail_back()  # on other hosts, the VMs could hide the weakness from the next run
+            except Failure as error:
+                recorder.error(error.text)
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
     else:

@@ -65,7 +65,9 @@ async def relaxed(clusters: Sequence[ChaosCluster], recorder: Recorder, schedule
 
 
 async def _set(cluster: ChaosCluster, values: dict[str, int]) -> None:
-    if refusal := await cluster.perform(Submit(op.SetCluster(values), retry=True)):
+    request = Submit(op.SetCluster(values), retry=True)
+    injection = await cluster.perform(request)
+    if refusal := injection.why_no_effect(request):
         raise Failure(Exit.REFUSED, f"cannot set {_assignments(values)}: {refusal}", "see `hvc status`")
 
 

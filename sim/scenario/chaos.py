@@ -18,6 +18,7 @@ from runs.clock import run_in_virtual_time
 from runs.recording.limits import REQUEST_S
 from runs.recording.recorder import RecorderOptions
 from runs.recording.schedule import FaultSchedule
+from runs.scenario.lab import Injection
 from runs.verdict.judge import RunVerdict
 from sim.checkers.lab_state import checked_state, lab_state
 from sim.history.recorder import SimulatedRecorder
@@ -41,11 +42,11 @@ class _AttackedCluster:
         world = self._cluster.world
         return checked_state(world, self._lab.world.run_until) if clients else lab_state(world, {})
 
-    async def perform(self, action: Action) -> str:
+    async def perform(self, action: Action) -> Injection:
         injection = await self._lab.inject(action, self._cluster)
         while isinstance(action, Submit) and injection.reply() is None:  # every request has a deadline
             await self._lab.sleep(self._lab.poll_s)
-        return injection.why_no_effect(action)
+        return injection
 
     async def with_vm_names(self, fault: GuestFault) -> GuestFault:
         return fault  # none is drawn, because the simulator runs no guest

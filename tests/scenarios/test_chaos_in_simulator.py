@@ -6,22 +6,27 @@ import pytest
 
 from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design, simulated_chaos
+from analysis.assess.lab_forms import LabForm
 from model import operations as op
 from model.lab.lab import Lab
 from model.lab.scenario_file import parse
-from model.scenario.actions import Submit
+from model.scenario.actions import Action, Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillProcess
+from model.scenario.replies import RequestReply
 from model.values import replace
 from orchestrator.waiting import RealClock
+from runs.chaos import attacker
 from runs.chaos.plan import ChaosPlan
 from runs.recording.schedule import FaultSchedule
+from runs.scenario.lab import Injection
 from runs.verdict.availability import RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.design import MAINTENANCE, SURVIVES
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines, note_lines
+from sim.scenario import chaos as sim_chaos
 from sim.scenario.chaos import run_chaos
 from tests.analysis.assess.designs import DISK, SHARE, design
 from tests.repo.tree import ROOT
@@ -106,7 +111,7 @@ def test_defective_design_fails_at_the_failure_that_assess_names_and_passes_once
     assert any(tried.name == failure and (tried.down or tried.refusal) for tried in verdict.timeline.tried_failures)
     assert any(line.startswith(f"  {failure}: ") for line in context_lines(verdict))
 
-    names = tuple(weakness.name for weakness in assessed_design(lab).weaknesses)
+    names = tuple(weakness.name for weakness in assessed_design(LabForm(lab)).weaknesses)
     accepted = simulated_chaos(replace(lab, accepted_failures=names), SHORT)
     assert accepted.problems == []
     assert accepted.headline.endswith(f"accepted weaknesses: {', '.join(names)}")
@@ -116,7 +121,7 @@ def test_defective_design_fails_at_the_failure_that_assess_names_and_passes_once
 @pytest.mark.parametrize(("fault", "text"), [(KillProcess("bus-A"), "says that"), (KillProcess("H9"), "injected")])
 def test_weakness_that_does_no_harm_or_cannot_be_injected_is_inconclusive(fault: KillProcess, text: str) -> None:
     lab = design(["", ""], [ON_H1], DISK)
-    assessed = assessed_design(lab)
+    assessed = assessed_design(LabForm(lab))
     wrong = replace(assessed, weaknesses=(replace(assessed.weaknesses[0], actions=(fault,)),))
     verdict = run_chaos(lab, replace(SHORT, design=wrong))
     assert verdict.outcome is INCONCLUSIVE
@@ -141,7 +146,7 @@ def test_vms_that_block_each_other_are_stopped_together_to_return() -> None:
     swap: list[op.Operation] = [op.Offline(vm, "group") for vm in ("V1", "V2")]
     swap += [op.Move("V1", "H2"), op.Move("V2", "H1")]
     swap += [op.Online(vm, "group") for vm in ("V1", "V2")]
-    assessed = assessed_design(lab)
+    assessed = assessed_design(LabForm(lab))
     swapped = replace(assessed.weaknesses[0], setup=tuple(Submit(operation, retry=True) for operation in swap))
     verdict = run_chaos(lab, replace(SHORT, design=replace(assessed, weaknesses=(swapped,))))
     assert any(fault.began.text == "moving V1 and V2 back" for fault in verdict.timeline.faults.values())
@@ -224,3 +229,33 @@ def test_replay_has_the_step_that_brings_a_file_witness_online() -> None:
     schedule = FaultSchedule([definition], RealClock())
     schedule.action(Submit(op.Online("File Share Witness"), retry=True))
     assert (len(schedule.steps), schedule.omitted) == (1, [])
+
+
+@pytest.fixture
+def slow_migrations(monkeypatch: pytest.MonkeyPatch) -> Lab:
+    """Return a lab whose migrations outlast their request, as they can on processes."""
+    perform = sim_chaos._AttackedCluster.perform
+
+    async def give_up_early(cluster: sim_chaos._AttackedCluster, action: Action) -> Injection:
+        if not isinstance(action, Submit) or not isinstance(action.operation, op.Move | op.Pause):
+            return await perform(cluster, action)
+        await cluster._lab.inject(replace(action, retry=False), cluster._cluster)
+        await cluster._lab.sleep(1.0)
+        return Injection(changed=False, reply=lambda: RequestReply("timeout"), other_side=())
+
+    monkeypatch.setattr(sim_chaos._AttackedCluster, "perform", give_up_early)
+    lab = design(["", ""], [ON_H1 + ", active_mb = 512"], DISK, TWO_PATHS)
+    networks = tuple(replace(network, migration_bytes_per_s=8 << 20) for network in lab.cluster_networks)
+    return replace(lab, cluster_networks=networks)
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("kind", ["move", "drain"])
+def test_migration_that_outlasts_its_request_is_awaited_up_to_a_limit(
+    kind: str, slow_migrations: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plan = replace(SHORT, kinds=(kind,), targets=("V1" if kind == "move" else "H1",))
+    assert simulated_chaos(slow_migrations, plan).problems == []
+    monkeypatch.setattr(attacker, "MAX_MOVE_S", 1.0)
+    verdict = simulated_chaos(slow_migrations, plan)
+    assert (verdict.outcome, outcomes(verdict)[MAINTENANCE]) == (INCONCLUSIVE, "inconclusive")

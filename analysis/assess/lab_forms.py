@@ -1,0 +1,117 @@
+"""Lists the forms of a lab that a chaos run assesses, because the running lab can hide a weakness of its design."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from model import operations as op
+from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.policy import Priority
+from model.cluster.vocabulary import NO_NODE, NodeId
+from model.formats.wording import listed
+from model.lab.lab import Lab
+from model.scenario.actions import Action, Submit
+from model.values import replace
+
+from .real_cluster import with_failed_parts, with_ignored_keys
+from .start_state import StartState
+
+
+@dataclass(frozen=True, slots=True)
+class LabForm:
+    """A lab in one state.
+
+    Attributes:
+        starts: The state of the hosts and of each guest cluster, by the cluster's name. Any other has just formed.
+        difference: How it differs from the running lab, as a phrase that begins with "with", or "".
+    """
+
+    lab: Lab
+    starts: Mapping[str, StartState] = field(default_factory=dict)
+    difference: str = ""
+
+
+def ignored_keys(definition: ClusterDefinition) -> list[str]:
+    """Return the keys of a lab file that a running lab ignores, and that can change a verdict."""
+    return [key for key in definition.omitted_keys if key != "[[assumption]]"]
+
+
+def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> Iterator[LabForm]:
+    """Yield the forms that differ from a running lab. All but that of `edited` keep the operator's other changes.
+
+    Args:
+        running: The lab, with each group's `owner` set to where it runs.
+        described: The lab of the file that the last `hvc up` has read.
+        edited: The lab of the present file, if that differs.
+    """
+    form = _with_stopped_groups(running)
+    if form.difference:
+        yield form
+    if keys := ignored_keys(described.definition("")):
+        form = _with_ignored_keys(form, described)
+        yield replace(form, difference=f"with {listed(keys)} from the lab file, which a running lab ignores")
+    lab = _with_first_owners(form.lab, described)
+    if _owners(lab) != _owners(form.lab):
+        starts = {name: replace(start, is_placed=False) for name, start in form.starts.items()}
+        yield LabForm(lab, starts, "with the VMs placed as in the lab file")
+    if edited is not None:
+        yield LabForm(edited, difference="with the edits of the lab file that `hvc up` has not applied")
+
+
+def _with_stopped_groups(form: LabForm) -> LabForm:
+    """Return a form in which the groups run that are offline, although they start with their cluster."""
+    starts = {}
+    stopped = []
+    for cluster in (form.lab, *form.lab.nested):
+        if (start := form.starts.get(cluster.name)) is None:
+            continue
+        automatic = [group.name for group in cluster.groups if group.policy.priority is not Priority.NO_AUTO_START]
+        stops: dict[Action, str] = {Submit(op.Offline(name, "group")): name for name in automatic}
+        stopped += [stops[request] for request in start.requests if request in stops]
+        kept = tuple(request for request in start.requests if request not in stops)
+        starts[cluster.name] = replace(start, requests=kept)
+    return LabForm(form.lab, starts, f"with {listed(stopped)} running again" if stopped else "")
+
+
+def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:
+    lab = with_ignored_keys(form.lab, described)
+    starts = dict(form.starts)
+    start = starts.get(lab.name)
+    failed = with_failed_parts(lab, None)
+    if start is not None and failed is not None:
+        starts[lab.name] = StartState(start.requests, failed.leader, (*start.faults, *failed.faults))
+    return LabForm(lab, starts)
+
+
+def _with_first_owners(running: Lab, described: Lab) -> Lab:
+    """Return a cluster and its guest clusters with the `owner` that the lab file gives to each group, or without one.
+
+    A group stays where it is if the file lacks it, or if it can no longer run on that owner.
+    """
+    definition = running.definition("")
+    ids = {node.name: node.id for node in running.nodes if not node.outside}
+    present_ids = {node.id: ids.get(node.name, NO_NODE) for node in described.nodes}
+    owners = {}
+    for group in described.groups:
+        owners[definition.present_name(group.name)] = None if group.owner is None else present_ids[group.owner]
+    assumed = {definition.present_name(vm.name) for vm in described.vms if vm.owner_assumed}
+
+    def moved(group: Role) -> Role:
+        owner = owners.get(group.name, group.owner)
+        is_possible = owner is None or owner in (group.possible or ids.values())
+        return replace(group, owner=owner) if group.clustered and is_possible else group
+
+    vms = (replace(vm, role=moved(vm.role), owner_assumed=vm.name in assumed) for vm in running.vms)
+    first_clusters = {cluster.name: cluster for cluster in described.nested}
+    nested = (_with_first_owners(cluster, first_clusters.get(cluster.name, cluster)) for cluster in running.nested)
+    return replace(running, vms=tuple(vms), roles=tuple(map(moved, running.roles)), nested=tuple(nested))
+
+
+def _owners(lab: Lab) -> list[NodeId | None]:
+    """Return the known owner of each group of the hosts and of the guest clusters."""
+    owners: list[NodeId | None] = []
+    for cluster in (lab, *lab.nested):
+        assumed = {vm.name for vm in cluster.vms if vm.owner_assumed}
+        owners += [None if group.name in assumed else group.owner for group in cluster.groups]
+    return owners
