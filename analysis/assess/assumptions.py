@@ -11,6 +11,7 @@ from typing import Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.hardware import incompatibilities
+from model.cluster.move_types import SAVED_MB_PER_S
 from model.cluster.networks import are_default
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S
@@ -18,7 +19,6 @@ from model.formats.counts import count
 from model.formats.wording import describe_size, listed
 from model.lab.lab import Assumption, Lab
 from model.values import replace
-from node.core.migration.offline import SAVED_MB_PER_S
 from sim.world.migration_stream import BYTES_PER_S
 
 from .real_cluster import failed_parts, isolates_hosts, killed_by, pool_tolerance, witness_hosts

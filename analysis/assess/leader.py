@@ -16,6 +16,7 @@ from typing import Final
 
 from model.cluster import hardware
 from model.cluster.definition import ClusterDefinition
+from model.cluster.move_types import saving_us
 from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState, Incarnation, Instant, NodeId, ResourceState, StoreId
 from model.history.facts import FactKind
 from model.values import replace
@@ -41,7 +42,7 @@ from node.core.leader.resiliency import Resiliency
 from node.core.membership.heartbeats import Heartbeats
 from node.core.membership.node_status import NodeStatusTracker
 from node.core.migration import handover
-from node.core.migration.offline import downgrade_live_moves, ending_of, saving_us
+from node.core.migration.offline import downgrade_live_moves, ending_of
 from node.core.migration.source import COMPRESSED, MAX_ROUNDS, MIB
 from sim.world.migration_stream import BYTES_PER_S
 

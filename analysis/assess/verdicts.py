@@ -15,12 +15,11 @@ from typing import Final
 
 from model.cluster import hardware
 from model.cluster.definition import Role
-from model.cluster.move_types import leaving_by
+from model.cluster.move_types import leaving_by, saving_us
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing, resiliency_us
 from model.cluster.vocabulary import NO_NODE, US_PER_S, MoveKind, NodeId
 from model.values import replace
-from node.core.migration.offline import saving_us
 
 from .orders.moves import Need
 from .orders.placement import HostLoss, Placement, lost_hosts

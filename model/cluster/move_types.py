@@ -1,13 +1,19 @@
-"""How a VM leaves a node that is drained or stopped.
+"""How a VM leaves a node that is drained or stopped, how it fails back, and how long it takes to save it.
 
 Source: Microsoft's Failover Clustering blog, "Configuring How VMs Are Moved when a Node is Drained".
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+from .definition import Role
 from .policy import Policy
 from .properties import Properties
-from .vocabulary import MoveKind
+from .vocabulary import US_PER_S, MoveKind
+
+SAVED_MB_PER_S: Final = 100
+"""The rate at which memory is saved to or restored from a LUN, assuming a 1 Gbit/s storage network."""
 
 
 def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) -> MoveKind:
@@ -20,3 +26,13 @@ def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) 
     if policy.default_move_type is not None:
         return policy.default_move_type
     return MoveKind.LIVE if policy.priority >= properties.move_type_threshold else MoveKind.QUICK
+
+
+def failing_back_by(policy: Policy, properties: Properties) -> MoveKind:
+    """Return how a VM fails back. Before ws2012, failback is an ordinary group move, which follows OfflineAction."""
+    return MoveKind(policy.offline_action) if properties.profile == "ws2008r2" else MoveKind.LIVE
+
+
+def saving_us(definition: Role, time_scale: float) -> int:
+    """Return the scaled time to save or restore a VM's memory, at least 1 microsecond."""
+    return max(1, int(definition.vm.memory_mb * time_scale * US_PER_S / SAVED_MB_PER_S))

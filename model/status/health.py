@@ -39,7 +39,7 @@ from model.storage.volume_resource import online_remedy
 
 from . import redundancy
 from .cluster_view import ClusterView
-from .served import why_unserved
+from .served import NOT_CONNECTED, why_unserved
 from .view import GroupView, RunPhase, View, VolumeView
 
 
@@ -232,7 +232,9 @@ def _group_problems(lab: LabState) -> Iterator[HealthProblem]:
         if name in paused and name not in hosts:
             yield _is(name, "Paused-Critical")
         elif text := _group_problem(lab, cluster.group(name), hosts.get(name, [])):
-            yield HealthProblem(name, f"{name} {text}")
+            is_disconnected = text.endswith(NOT_CONNECTED)
+            remedy = " (connect it, or take the VM offline)" if is_disconnected else ""
+            yield HealthProblem(name, f"{name} {text}{remedy}", needs_operator=is_disconnected)
         if name in full:
             remedy = "restore an earlier checkpoint, or export the VM and restore it in a lab with a larger disk"
             yield HealthProblem(name, f"the disk of {name} is full ({remedy})", needs_operator=True)

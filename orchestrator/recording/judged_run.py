@@ -41,7 +41,7 @@ class JudgedRun:
     ) -> None:
         self.recorder = recorder
         self.criteria = recorder.timeline.began.criteria or Criteria()
-        self.recovery_s = self.criteria.max_recovery_s or recorder.default_limit_s(healthy_s)
+        self.recovery_s = self.criteria.max_recovery_s or recorder.recovery_limit_s(healthy_s)
         plays_steps = has_steps and not self.criteria.workload  # a watch's workload takes the place of its steps
         self.watcher = FaultWatcher(recorder, has_other_source=self.criteria.watch and not plays_steps)
         self.workload: commands.UserCommand | None = None

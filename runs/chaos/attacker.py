@@ -20,6 +20,7 @@ from model.scenario.faults import FaultImpact, GuestFault, PauseGuests, ResumeGu
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
 from model.scenario.nested import targets_nested
 from model.scenario.replies import NO_REPLY
+from model.scenario.scenario import OK
 from model.status import health
 from model.status.cluster_view import ClusterView
 from runs.recording.recorder import Recorder, StopRequest
@@ -292,14 +293,14 @@ class Attacker:
         return injection.why_no_effect(action)
 
     async def _migrate(self, cluster: ChaosCluster, request: Submit, operation: op.Move | op.Pause) -> str:
-        """Perform a move or drain, and follow it to its end if it outlasts its request."""
+        """Perform a move or drain, and follow it to its end, which may be later than its reply."""
         before = (await cluster.state()).cluster
         injection = await cluster.perform(request)
         no_effect = injection.why_no_effect(request)
         reply = injection.reply()
-        if reply is not None and reply.code not in (NO_REPLY, *UNKNOWN_OUTCOME):
+        if reply is not None and reply.code not in (OK, NO_REPLY, *UNKNOWN_OUTCOME):
             return no_effect
-        after = await self._until_moves_end(cluster)
+        after = await self._until_moves_end(cluster, before)  # a drain ends before its VMs are restored
         if isinstance(operation, op.Pause):
             drained = [node.name for node in after.nodes if node.drain is DrainStatus.COMPLETED]
             return "" if operation.name in drained else no_effect
@@ -318,15 +319,22 @@ class Attacker:
         if attack.repair is None:
             self._recorder.end_fault(active.fault, active.no_effect)
 
-    async def _until_moves_end(self, cluster: ChaosCluster) -> ClusterView:
-        """Wait until no group moves or drains, and return the cluster then. Raises Failure at the limit."""
+    async def _until_moves_end(self, cluster: ChaosCluster, before: ClusterView | None = None) -> ClusterView:
+        """Wait until no group moves or drains, and return the cluster then. Raises Failure at the limit.
+
+        A group that has left its owner in `before` must also have finished starting.
+        """
+        owners = {} if before is None else {group.name: group.owner for group in before.groups}
         began_s = self._clock.now_s()
         report_at_s = began_s + REPORT_EVERY_S
         while True:
             view = (await cluster.state()).cluster
-            moving = [group.name for group in view.groups if group.moving_to]
+            arrived = [group for group in view.groups if group.owner != owners.get(group.name, group.owner)]
+            starting = [group.name for group in arrived if group.state is GroupState.PENDING]
+            moving = [group.name for group in view.groups if group.moving_to or group.name in starting]
             draining = [f"the VMs of {node.name}" for node in view.nodes if node.drain is DrainStatus.IN_PROGRESS]
-            if not moving and not draining:
+            is_cut_short = self._stop.is_set() and moving == starting  # the run's last wait for service follows
+            if (not moving or is_cut_short) and not draining:
                 return view
             names = listed(moving or draining)
             waited_s = self._clock.now_s() - began_s

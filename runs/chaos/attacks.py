@@ -36,7 +36,7 @@ from model.scenario.faults import (
 from model.scenario.old_spellings import OLD_KINDS
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from runs.recording.conditions import can_keep_quorum_alone, ends_quorum
+from runs.recording.conditions import can_keep_quorum_alone, ends_quorum, possible_move
 
 KINDS: Final = {
     "drain": "drain a node, and resume it with failback",
@@ -161,8 +161,12 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
 
 def _with_rivals(attack: Attack, cluster: ClusterView) -> Attack:
     """Return an attack with its `rivals`. The loss of several nodes at once is more than a design must survive."""
-    if attack.kind != "cut-route" or not can_keep_quorum_alone(cluster, attack.target):
+    if attack.kind != "cut-route":
         return attack
+    if not can_keep_quorum_alone(cluster, attack.target):
+        # It defends the witness until its lease ends. If the others need that vote, neither side has a majority.
+        blocks_others = ends_quorum(cluster, [attack.target], with_witness=True)
+        return replace(attack, risk=attack.risk or NO_MAJORITY) if blocks_others else attack
     rivals = tuple(name for name in member_names(cluster.definition) if name != attack.target)
     risk = attack.risk or (ALL_OTHERS_LEAVE if len(rivals) > 1 else "")
     return replace(attack, risk=risk, rivals=rivals)
@@ -175,11 +179,6 @@ def _risk(cluster: ClusterView, loss: FaultLoss) -> str:
     return NO_MAJORITY if loses_votes and ends_quorum(cluster, loss.nodes, with_witness=loss.witness) else ""
 
 
-def has_migration_network(cluster: ClusterView) -> bool:
-    """Return False if no network allows live migration. A drain then saves each VM instead."""
-    return bool(cluster.definition.settings.network_order().migration)
-
-
 def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
     names = member_names(cluster.definition)
     if len(names) < 2:
@@ -187,8 +186,7 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
     kinds = {}  # a VM moves as a drain would move it, since the design need allow no other way
     for group in cluster.groups:
         if group.desired_online and group.clustered:
-            kind = leaving_by(group.policy, cluster.properties)
-            kinds[group.name] = MoveKind.QUICK if kind is MoveKind.LIVE and not has_migration_network(cluster) else kind
+            kinds[group.name] = possible_move(cluster, leaving_by(group.policy, cluster.properties))
     assert cluster.best is not None, "the lab is healthy"
     definition = replace(cluster.definition, rules=cluster.best.rules)
     locked = _held_by_locks(cluster, definition.rules)

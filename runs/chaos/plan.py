@@ -16,13 +16,14 @@ from model.scenario.faults import FaultImpact, KillApplications
 from model.scenario.guest_aims import ALL, LEADER
 from model.status.cluster_view import ClusterView
 from model.values import replace
+from runs.recording.conditions import has_migration_network
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.records import DesignAssessed, FaultsChosen, FaultsPlanned
 
 from . import thresholds
 from .attacker import Attacker
-from .attacks import Attack, AttackRound, draw_rounds, hardest_host, has_migration_network, opening_round, select
+from .attacks import Attack, AttackRound, draw_rounds, hardest_host, opening_round, select
 from .design import AssessedDesign, AssessedFailure
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
 from .lab import ApplicationUnderTest, ChaosCluster

@@ -6,9 +6,10 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, Role
-from model.cluster.policy import Priority
+from model.cluster.move_types import failing_back_by, saving_us
+from model.cluster.policy import Policy, Priority
 from model.cluster.properties import resiliency_us
-from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, ResourceState
+from model.cluster.vocabulary import US_PER_S, GroupState, MoveKind, NodeId, NodeState, ResourceState
 from model.cluster.votes import majority
 from model.formats.wording import listed
 from model.links.carried import carried_faults
@@ -94,6 +95,17 @@ def _cuts_prevent_majority(lab: LabState, link_faults: Sequence[LinkRule]) -> bo
     return True
 
 
+def has_migration_network(cluster: ClusterView) -> bool:
+    """Return False if no network allows live migration. A drain then saves each VM instead."""
+    return bool(cluster.definition.settings.network_order().migration)
+
+
+def possible_move(cluster: ClusterView, kind: MoveKind) -> MoveKind:
+    """Return `kind`, or a quick migration in place of a live one if the cluster has none."""
+    migrates_live = cluster.properties.migrates_live and has_migration_network(cluster)
+    return MoveKind.QUICK if kind is MoveKind.LIVE and not migrates_live else kind
+
+
 class GroupConditions:
     """Computes the conditions of the groups in one view of a cluster, which must have quorum."""
 
@@ -101,6 +113,7 @@ class GroupConditions:
         self._cluster = cluster
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
+        self._longest_boot_ms = max((group.vm.boot_delay_ms for group in cluster.definition.groups), default=0)
         volumes = () if cluster.best is None else cluster.best.volumes
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
@@ -109,21 +122,35 @@ class GroupConditions:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
         return GroupCondition(
             host=self._cluster.node_name(group.owner) if group.owner else "",
-            allowed_s=round(self._allowed_s(role) + extra_s, 1),
+            allowed_s=round(self._allowed_s(role, group.policy) + extra_s, 1),
             wanted=group.desired_online and not group.paused,
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
             luns=role.luns,
+            failback_s=round(self._failback_us(role, group.policy) / US_PER_S, 1),
         )
 
-    def _allowed_s(self, role: Role) -> float:
+    def _failback_us(self, role: Role, policy: Policy) -> int:
+        kind = possible_move(self._cluster, failing_back_by(policy, self._properties))
+        is_saved = kind is MoveKind.QUICK and not role.resources
+        return 2 * saving_us(role, self._properties.time_scale) if is_saved else 0
+
+    def _allowed_s(self, role: Role, policy: Policy) -> float:
         timing = self._timing
         host_loss_us = resiliency_us(self._properties, role.resiliency_period_ms)
         storage_loss_us = timing.link_down + 2 * timing.path_grace
+        # A VM that fails on a host that still works is restarted there, after the cluster has noticed that.
+        restart_us = max(storage_loss_us, timing.looks_alive) + timing.of_ms(policy.restart_delay_ms)
         # The second detection time is for an election that splits the vote.
         regroup_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
-        total_us = regroup_us + max(host_loss_us, storage_loss_us) + timing.of_ms(role.vm.boot_delay_ms)
+        total_us = regroup_us + max(host_loss_us, restart_us) + self._start_us(role)
         return total_us / US_PER_S + MARGIN_S + START_PER_GROUP_S * len(self._cluster.groups)
+
+    def _start_us(self, role: Role) -> int:
+        """Return how long a group may take to start: its boot, and its wait for those that a host starts first."""
+        groups = self._cluster.definition.groups
+        earlier_rounds = (len(groups) - 1) // self._properties.concurrent_starts
+        return self._timing.of_ms(earlier_rounds * self._longest_boot_ms + role.vm.boot_delay_ms)
 
     def _why_stranded(self, group: GroupView) -> str:
         if not group.clustered:

@@ -296,6 +296,13 @@ class Recorder(ABC):
             limits_s += [condition.allowed_s + cluster.group_wait_s for condition in cluster.conditions.values()]
         return max(limits_s)
 
+    def recovery_limit_s(self, at_least_s: float) -> float:
+        """Return how long to wait for health after a repair, which may also start failbacks."""
+        failbacks_s = [0.0]
+        for cluster in self.timeline.clusters.values():
+            failbacks_s += [condition.failback_s for condition in cluster.conditions.values()]
+        return self.default_limit_s(at_least_s) + max(failbacks_s)
+
     async def until_failed_over(self, stop: StopRequest | None = None) -> bool:
         """Wait while a client is unserved and the cluster owes it a failover. Return False once that is overdue."""
         began_s = self.clock.now_s()

@@ -29,7 +29,11 @@ def describe_outcome(timeline: RunTimeline, tried: FailureTried) -> str:
         return f"{listed(tried.down)} {'was' if len(tried.down) == 1 else 'were'} still down after {held}"
     if tried.refusal:
         return tried.refusal
-    downtime_s = timeline.downtime_s(fault)
+    in_force = [Gap(fault.began.at_s, fault.repaired_s)]  # a failback after the repair has a gap of its own
+    downtime_s = 0.0
+    for stats in timeline.clients.values():
+        lengths_s = [gap.seconds for gap in stats.all_gaps if gap.covered_s(in_force)]
+        downtime_s = max([downtime_s, *lengths_s])
     return f"every VM returned, within {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
 
 

@@ -377,6 +377,7 @@ class GroupCondition(Value, omit_defaults=True):
         stranded: Why it has nowhere to fail over, even if all other nodes work.
         obstacle: Why the cluster cannot start it now.
         luns: The LUNs that hold its disks.
+        failback_s: How long a failback takes it down, because it is saved and restored for that.
     """
 
     host: str
@@ -385,6 +386,7 @@ class GroupCondition(Value, omit_defaults=True):
     stranded: str = ""
     obstacle: str = ""
     luns: tuple[int, ...] = ()
+    failback_s: float = 0.0
 
 
 class ClusterObserved(_Record):

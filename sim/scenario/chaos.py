@@ -75,7 +75,7 @@ async def _attack(lab: SimulatedScenarioLab, recorder: SimulatedRecorder, plan: 
     clusters = [_AttackedCluster(lab, cluster) for cluster in lab.world.clusters]
     possible = possible_attacks([(await cluster.state()).cluster for cluster in clusters])
     schedule = FaultSchedule([cluster.definition for cluster in clusters], recorder.clock)
-    recovery_s = plan.criteria.max_recovery_s or recorder.default_limit_s(lab.world.healthy_within_s)
+    recovery_s = plan.criteria.max_recovery_s or recorder.recovery_limit_s(lab.world.healthy_within_s)
     never = Event()
     has_recovered = await play(plan, possible, clusters, recorder, schedule, never, recovery_s=recovery_s)
     await recorder.until_served(recovery_s if has_recovered else REQUEST_S)

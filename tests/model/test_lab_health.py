@@ -104,3 +104,12 @@ def test_unusable_catalog_degrades_the_lab_until_an_operator_acts() -> None:
     lab = LabState(ClusterView(definition, lab.cluster.replies))
     assert verdict(lab) is Health.DEGRADED
     assert [(problem.subject, problem.needs_operator) for problem in problems(lab)] == [("LUN 7", True)]
+
+
+def test_vm_with_a_disconnected_adapter_needs_an_operator() -> None:
+    lab = lab_with((1, 1, 1))
+    (role,) = lab.cluster.definition.groups
+    role = replace(role, vm=replace(role.vm, adapter_connected=False))
+    cluster = replace(lab.cluster, definition=replace(lab.cluster.definition, groups=(role,)))
+    (problem,) = problems(replace(lab, cluster=cluster, client_errors={role.name: "no reply"}))
+    assert (problem.subject, problem.needs_operator) == (role.name, True)

@@ -8,6 +8,8 @@ from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design, simulated_chaos
 from analysis.assess.lab_forms import LabForm
 from model import operations as op
+from model.errors import Failure
+from model.formats.wording import format_seconds
 from model.lab.lab import Lab
 from model.lab.scenario_file import parse
 from model.scenario.actions import Action, Submit
@@ -22,7 +24,7 @@ from runs.recording.schedule import FaultSchedule
 from runs.scenario.lab import Injection
 from runs.verdict.availability import RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
-from runs.verdict.design import MAINTENANCE, SURVIVES
+from runs.verdict.design import MAINTENANCE, SURVIVES, describe_opening
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines, note_lines
@@ -259,3 +261,45 @@ def test_migration_that_outlasts_its_request_is_awaited_up_to_a_limit(
     monkeypatch.setattr(attacker, "MAX_MOVE_S", 1.0)
     verdict = simulated_chaos(slow_migrations, plan)
     assert (verdict.outcome, outcomes(verdict)[MAINTENANCE]) == (INCONCLUSIVE, "inconclusive")
+
+
+@pytest.mark.parametrize(
+    ("vms", "properties", "kind"),
+    [
+        ([ON_H1 + ", restart_delay_ms = 240000"], "", "break-vm"),
+        ([ON_H1], "looks_alive_poll_interval_ms = 300000", "break-vm"),
+        ([ON_H1 + ", boot_delay_ms = 60000"] * 3, "concurrent_starts = 1", "kill"),
+    ],
+    ids=["restart delay", "poll interval", "start queue"],
+)
+def test_time_that_a_policy_asks_for_is_allowed(vms: list[str], properties: str, kind: str) -> None:
+    lab = design(["", ""], vms, DISK, TWO_PATHS, f"[properties]\n{properties}")
+    assert simulated_chaos(lab, replace(SHORT, seconds=0.001, kinds=(kind,))).problems == []
+
+
+@pytest.mark.search
+def test_opening_fault_is_not_charged_with_the_gap_of_a_failback() -> None:
+    vm = ON_H1 + ', preferred = ["H1"], auto_failback = true, memory_mb = 8192'
+    lab = design(["", ""], [vm], DISK, TWO_PATHS, profile="ws2008r2")  # which saves a VM to fail it back
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001))
+    assert verdict.problems == []
+    failover, failback, *_ = verdict.timeline.clients["V1"].all_gaps
+    assert failover.seconds < failback.seconds
+    assert f"every VM returned, within {format_seconds(failover.seconds)};" in describe_opening(verdict.timeline)[0]
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("kind", ["kill", "drain", "move"])
+def test_cluster_without_live_migration_may_save_a_large_vm_to_move_it_or_fail_it_back(kind: str) -> None:
+    vm = ON_H1 + ', preferred = ["H1"], auto_failback = true, memory_mb = 16384'
+    properties = "[properties]\nworkgroup = true\nResiliencyDefaultPeriod = 0"
+    lab = design(["", ""], [vm], DISK, TWO_PATHS, properties, profile="ws2022")
+    verdict = simulated_chaos(lab, replace(SHORT, kinds=(kind,), targets=("V1" if kind == "move" else "H1",)))
+    assert verdict.problems == []
+    assert max(gap.seconds for gap in verdict.timeline.clients["V1"].all_gaps) > 300
+
+
+def test_cut_that_can_tie_the_votes_needs_risky() -> None:
+    lab = design(["", "", ""], [ON_H1], DISK, TWO_PATHS, profile="ws2008r2")
+    with pytest.raises(Failure, match="no majority of the votes"):
+        simulated_chaos(lab, replace(SHORT, kinds=("cut-route",)))

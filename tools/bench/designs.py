@@ -49,7 +49,7 @@ class DesignComparison:
 
 
 def random_design(seed: int) -> Lab:
-    """Return a random lab. Some have hosts that differ, a witness on one of their VMs, or a low FailoverThreshold."""
+    """Return a random lab. Some have hosts that differ, a witness on one of their VMs, or unusual policies."""
     rng = random.Random(f"{seed}/design")
     lab = parse(random_lab(seed))
     if rng.random() < 0.15:
@@ -60,6 +60,8 @@ def random_design(seed: int) -> Lab:
         lab = replace(lab, properties=replace(lab.properties, failover_threshold=rng.randint(0, 1)))
     if rng.random() < 0.15:
         lab = _with_missing_switch(lab, rng)
+    if rng.random() < 0.15:
+        lab = _with_slow_policies(lab)
     variant = VARIANTS[seed % len(VARIANTS)]
     if variant == "as drawn":
         return lab
@@ -77,6 +79,17 @@ def _with_missing_switch(lab: Lab, rng: random.Random) -> Lab:
     role = replace(first.role, vm=replace(first.role.vm, network="Production"))
     nodes = tuple(replace(node, missing_switches=("Production",)) if node is host else node for node in lab.nodes)
     return replace(lab, nodes=nodes, vms=(replace(first, role=role), *others))
+
+
+def _with_slow_policies(lab: Lab) -> Lab:
+    """Let the VMs restart late, boot one at a time, and fail back. A workgroup saves them for that."""
+    vms = []
+    for vm in lab.vms:
+        policy = replace(vm.role.policy, restart_delay_ms=90_000, auto_failback=True)
+        role = replace(vm.role, policy=policy, vm=replace(vm.role.vm, boot_delay_ms=20_000))
+        vms.append(replace(vm, role=role))
+    workgroup = lab.properties.profile in ("ws2019", "ws2022")
+    return replace(lab, vms=tuple(vms), properties=replace(lab.properties, concurrent_starts=1, workgroup=workgroup))
 
 
 def _weakness_names(lab: Lab) -> set[str]:

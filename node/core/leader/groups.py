@@ -15,7 +15,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.hardware import processors_differ
-from model.cluster.move_types import leaving_by
+from model.cluster.move_types import failing_back_by, leaving_by
 from model.cluster.policy import Priority
 from model.cluster.properties import supports_priorities, supports_protected_networks
 from model.cluster.vocabulary import (
@@ -54,7 +54,6 @@ from node.core.interface.messages import GroupReport
 from node.core.membership.heartbeats import NEVER
 from node.core.membership.node_status import NodeStatusTracker
 from node.core.migration.handover import lost
-from node.core.migration.offline import failing_back_by
 from node.core.placement.arrangement import Arrangement
 from node.core.placement.balancer import Balancer
 from node.core.placement.placement import (

@@ -10,17 +10,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from model.cluster.definition import Role
-from model.cluster.policy import Policy
+from model.cluster.move_types import saving_us
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NO_NODE, US_PER_S, MoveKind, OfflineAction
+from model.cluster.vocabulary import NO_NODE, MoveKind, OfflineAction
 from model.values import Value, replace
 from model.vms import unclustered
 from node.core.database.records import Group
 from node.core.interface.commands import Batch, BeginMove, Command, Configure, MoveTogether, SingleCommand
-
-SAVED_MB_PER_S: Final = 100
-"""The rate at which memory is saved to or restored from a LUN, assuming a 1 Gbit/s storage network."""
 
 
 class Ending(Value):
@@ -35,16 +31,6 @@ class Ending(Value):
 
 
 POWER_OFF: Final = Ending(False)
-
-
-def saving_us(definition: Role, time_scale: float) -> int:
-    """Return the scaled time to save or restore a VM's memory, at least 1 microsecond."""
-    return max(1, int(definition.vm.memory_mb * time_scale * US_PER_S / SAVED_MB_PER_S))
-
-
-def failing_back_by(policy: Policy, properties: Properties) -> MoveKind:
-    """Return how a VM fails back. Before ws2012, failback is an ordinary group move, which follows OfflineAction."""
-    return MoveKind(policy.offline_action) if properties.profile == "ws2008r2" else MoveKind.LIVE
 
 
 def downgrade_live_moves(commands: Sequence[Command], properties: Properties) -> tuple[Command, ...]:

@@ -10,6 +10,7 @@ from functools import partial
 
 from model.cluster.definition import NodeDefinition
 from model.cluster.hardware import start_problem
+from model.cluster.move_types import saving_us
 from model.cluster.properties import supports_vm_monitoring
 from model.cluster.vocabulary import (
     GUEST_SHUTDOWN,
@@ -35,7 +36,7 @@ from node.core.interface.events import VmChecked, VmDamaged, VmDisksChanged, VmS
 from node.core.interface.messages import GroupReport
 from node.core.interface.procedure import Paths, Procedures
 from node.core.membership.interfaces import Interfaces
-from node.core.migration.offline import POWER_OFF, Ending, ending_of, saving_us
+from node.core.migration.offline import POWER_OFF, Ending, ending_of
 from node.core.migration.source import Migrations
 from node.core.migration.target import Incoming
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from model import operations as op
-from model.cluster.move_types import leaving_by
+from model.cluster.move_types import failing_back_by, leaving_by
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, NodeId
 from model.values import replace
 from node.core.database.database import Database, Group
@@ -28,7 +28,6 @@ from node.core.interface.commands import (
     SingleCommand,
 )
 from node.core.interface.requests import DrainEnds, NodeLeaves, Outcome
-from node.core.migration.offline import failing_back_by
 from node.core.placement.arrangement import rules_that_keep
 from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.definition import Role, VirtualDisk
-from model.cluster.move_types import leaving_by
+from model.cluster.move_types import leaving_by, saving_us
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import Properties, defaults
 from model.cluster.vm import Vm
@@ -13,7 +13,7 @@ from model.cluster.vocabulary import FencingToken, GroupState, LunId, MoveKind, 
 from model.storage.journal import RecordKind, decode, encode, follow_problem, genesis
 from node.core.database.records import Group
 from node.core.interface.messages import MemoryImage, is_sane
-from node.core.migration.offline import POWER_OFF, Ending, ending_of, saving_us
+from node.core.migration.offline import POWER_OFF, Ending, ending_of
 from node.core.vm.interface import Fetch, PauseForMigration, PowerOff, SaveState, ShutDown, VmOnline
 from tests.node.core.vm.vm_bench import Bench, Lun
 
