@@ -123,7 +123,7 @@ class GroupClients(FollowedGroups):
             self._note(f"{role.name} has no service that a built-in client can use, so only its state is judged")
         elif not role.vm.adapter_connected:
             self._note(f"{role.name} is not connected to a network, so only its state is judged")
-        if role.resources or not role.vm.adapter_connected or role.name in self._guest_nodes:
+        if role.resources or not role.vm.adapter_connected or role.name in self.guest_nodes:
             return _StateClient(lambda: self._why_unserved(key))
         if role.vm.is_real:
             if not self._choice.has_user_client:

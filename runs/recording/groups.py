@@ -47,7 +47,7 @@ class FollowedGroups:
     def __init__(self, choice: ClientChoice, guest_nodes: Collection[str]) -> None:
         self.groups: dict[str, FollowedGroup] = {}
         self._choice = choice
-        self._guest_nodes = guest_nodes
+        self.guest_nodes = guest_nodes
 
     def named(self, name: str) -> FollowedGroup | None:
         """Return the group that has this name now, in any case, if it has a client."""
@@ -57,7 +57,7 @@ class FollowedGroups:
         """Return the groups that have no client because they never ran."""
         if self._choice.only is not None:
             return []
-        roles = [role for role in cluster.groups if role.name not in self._guest_nodes]
+        roles = [role for role in cluster.groups if role.name not in self.guest_nodes]
         return [role.name for role in roles if role.key not in self.groups]
 
     def _removed(self, cluster: ClusterDefinition) -> list[FollowedGroup]:
@@ -68,7 +68,7 @@ class FollowedGroups:
     def _may_have_client(self, role: Role) -> bool:
         if self._choice.only is not None:
             return role.name in self._choice.only
-        return self._choice.guest_nodes or role.name not in self._guest_nodes
+        return self._choice.guest_nodes or role.name not in self.guest_nodes
 
     def _needs_client(self, cluster: ClusterView, role: Role, *, is_first: bool) -> bool:
         if role.key in self.groups or not self._may_have_client(role):

@@ -244,7 +244,9 @@ class Recorder(ABC):
         """Return the one client that a loss can affect, or "" if it can affect others."""
         group = self.group(loss.group)
         # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
-        return group.client if group is not None and group.kind is rec.ClientKind.WRITER else ""
+        if group is None or group.role.name in self.clusters[rec.HOSTS].clients.guest_nodes:
+            return ""
+        return group.client if group.kind is rec.ClientKind.WRITER else ""
 
     def broken_vms(self, cluster: RecordedCluster, seen_broken: Iterable[str]) -> Iterator[VisibleFault]:
         """Yield the VMs that are broken. One that its fault keeps from starting stays so until it serves again."""

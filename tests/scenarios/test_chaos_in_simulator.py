@@ -303,3 +303,10 @@ def test_cut_that_can_tie_the_votes_needs_risky() -> None:
     lab = design(["", "", ""], [ON_H1], DISK, TWO_PATHS, profile="ws2008r2")
     with pytest.raises(Failure, match="no majority of the votes"):
         simulated_chaos(lab, replace(SHORT, kinds=("cut-route",)))
+
+
+@pytest.mark.search
+def test_crash_of_a_guest_node_accounts_for_the_outage_of_its_role() -> None:
+    verdict = simulated_chaos(example("guest-cluster"), replace(SHORT, kinds=("break-vm",), targets=("APP-1",)))
+    assert verdict.timeline.clients["Orders"].all_gaps
+    assert verdict.problems == []
