@@ -45,7 +45,7 @@ RUN groupadd --gid 10001 hvcluster \
  && install -d -o hvcluster -g hvcluster -m 700 /credentials
 COPY --from=lean /opt/hvcluster /opt/hvcluster
 COPY --from=build /own /
-ENV PATH=/opt/hvcluster/bin:$PATH PYTHONUNBUFFERED=1 PYTHONSAFEPATH=1
+ENV PATH=/opt/hvcluster/bin:$PATH PYTHONUNBUFFERED=1
 USER hvcluster
 WORKDIR /var/lib/hvcluster
 CMD ["hvc", "--help"]

@@ -23,7 +23,6 @@ from click.shell_completion import CompletionItem
 
 from model.errors import Exit, Failure
 from orchestrator import safe_output
-from runtime.process import python_child
 
 from . import windows
 from .grammar import in_documented_form, remedy_for_first_word
@@ -154,7 +153,6 @@ def help_(command: tuple[str, ...]) -> int:
 
 def main() -> None:
     """Run `hvc` with the arguments of this process."""
-    python_child.protect_multiprocessing()
     safe_output.install()
     sys.exit(run(sys.argv[1:]))
 

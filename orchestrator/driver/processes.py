@@ -54,9 +54,7 @@ NO_TIE: Final = Tie()
 
 def environment(lab: LabDir) -> dict[str, str]:
     """Return the environment for a lab's processes, including the variable that identifies the lab."""
-    inherited = dict(os.environ)
-    inherited.pop(python_child.SAFE_PATH_VARIABLE, None)  # a user's Generic Application may import sibling modules
-    return {**inherited, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
+    return {**os.environ, MARK: str(lab.path), "PYTHONUNBUFFERED": "1"}
 
 
 def spawn(

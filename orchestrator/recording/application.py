@@ -54,7 +54,8 @@ class ApplicationTiming:
         start_s: How long the application may take to accept the first write.
         reader_s: How long to wait at the start for a member that does not answer reads.
         recovery_s: How long it may take to acknowledge a write, or to answer a read, after a fault.
-        after_s: How long the writes continue after that. A deposed leader may still accept some.
+        after_s: How long the writes continue after that. A deposed leader may still accept some, and an application
+            that has recovered may fail again.
         agree_s: How long the members may disagree.
         missing_s: How long a value must be missing on all members to count as lost.
     """
@@ -373,6 +374,7 @@ class ApplicationClient:
         is_served = await self.until_acknowledged()
         if is_served:
             await asyncio.sleep(self.timing.after_s)
+            is_served = await self.until_acknowledged()  # the writes must not stop in the middle of another outage
         await self._pause(gave_up=not is_served and not self.is_broken)
         if self.is_broken:
             return False

@@ -103,8 +103,18 @@ def _check_agreement(application: ApplicationTimeline) -> CheckResult:
 
 
 def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
-    if application.has_given_up or not application.is_served_since(timeline.last_change_s):
-        text = f"it acknowledged no write in time after the last fault ({application.last_error or 'no reply'})"
+    reason = application.last_error or "no reply"
+    has_recovered = application.is_served_since(timeline.last_change_s)
+    if has_recovered and (gap := application.open_gap) is not None:
+        text = (
+            f"it served after the last fault, but then acknowledged no write in the {format_seconds(gap.seconds)} "
+            f"from {timeline.time_of_day(gap.begin_s)} UTC ({reason})"
+        )
+        if application.has_given_up:
+            return CheckResult(SERVES, FAILED, text, period=gap)
+        return CheckResult(SERVES, INCONCLUSIVE, text, "the writes stopped too early to tell; run again", period=gap)
+    if application.has_given_up or not has_recovered:
+        text = f"it acknowledged no write in time after the last fault ({reason})"
         return CheckResult(SERVES, FAILED, text, period=Gap(timeline.last_change_s, timeline.end_s))
     for finding in application.findings:
         if not finding.is_complete:

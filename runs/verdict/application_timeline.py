@@ -41,7 +41,12 @@ class ReadFinding:
 
 
 class ApplicationTimeline:
-    """What has happened to the application. `findings` has one entry for each read."""
+    """What has happened to the application.
+
+    Attributes:
+        findings: One entry for each read.
+        open_gap: The last of `gaps`, if the writes stopped during it, and none has been acknowledged since.
+    """
 
     def __init__(self, began: rec.ApplicationBegan) -> None:
         self.began = began
@@ -52,6 +57,7 @@ class ApplicationTimeline:
         self.findings: list[ReadFinding] = []
         self.leaders: list[rec.LeadersObserved] = []
         self.gaps: list[Gap] = []
+        self.open_gap: Gap | None = None
         self._last_sent_s = -math.inf  # of an acknowledged write
         self._served_s: float | None = None  # while writing, the time of the last acknowledgement or of the start
 
@@ -61,7 +67,7 @@ class ApplicationTimeline:
         """Process the next record."""
         match record:
             case rec.ApplicationWriting():
-                self._end_gap(record.at_s)
+                self.open_gap = self._end_gap(record.at_s) or self.open_gap
                 self._served_s = record.at_s if record.is_on else None
                 self.has_given_up |= record.gave_up
             case rec.ApplicationWrite():
@@ -79,12 +85,17 @@ class ApplicationTimeline:
         self.acknowledged.add(write.value)
         self._last_sent_s = max(self._last_sent_s, write.sent_s)
         self._end_gap(write.at_s)
+        self.open_gap = None
         if self._served_s is not None:
             self._served_s = write.at_s
 
-    def _end_gap(self, at_s: float) -> None:
-        if self._served_s is not None and at_s - self._served_s > MIN_GAP_S:
-            self.gaps.append(Gap(self._served_s, at_s))
+    def _end_gap(self, at_s: float) -> Gap | None:
+        """Record and return the gap that has lasted until this time, if there is one."""
+        if self._served_s is None or at_s - self._served_s <= MIN_GAP_S:
+            return None
+        gap = Gap(self._served_s, at_s)
+        self.gaps.append(gap)
+        return gap
 
     def examine(self, read: rec.ApplicationRead) -> ReadFinding:
         """Compare a read with the writes so far."""

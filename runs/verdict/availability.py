@@ -317,7 +317,10 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         elif gap.seconds > limit_s:
             result = _unobserved(timeline, result, gap)
         results.append(result)
-    if still_down := [stats.vm for stats in timeline.expected_clients() if stats.error]:
+    still_down = [stats.vm for stats in timeline.expected_clients() if stats.error]
+    if timeline.application is not None and timeline.application.open_gap is not None:
+        still_down.append(APPLICATION)
+    if still_down:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
     clients = [stats for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE]

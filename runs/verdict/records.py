@@ -219,7 +219,7 @@ class ApplicationBegan(_Record):
 
 
 class ApplicationWriting(_Record):
-    """The writes start, or they stop for a read. If `gave_up`, none was acknowledged in the time for a recovery."""
+    """The writes start, or they stop for a read. If `gave_up`, an outage has outlasted the time for a recovery."""
 
     is_on: bool
     gave_up: bool = False

@@ -4,12 +4,13 @@
 in place of the standard library's. `-P` turns that off.
 """
 
+import contextlib
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-SAFE_PATH_VARIABLE: Final = "PYTHONSAFEPATH"
+_SAFE_PATH_VARIABLE: Final = "PYTHONSAFEPATH"
 
 
 def hvc(*arguments: str) -> tuple[str, ...]:
@@ -28,6 +29,18 @@ def arguments_of(argv: Sequence[str], module: str) -> Sequence[str] | None:
     return argv[len(prefix) :] if tuple(argv[: len(prefix)]) == prefix else None
 
 
-def protect_multiprocessing() -> None:
-    """Apply `-P` to the workers and the resource tracker, which `multiprocessing` starts with `python -c`."""
-    os.environ[SAFE_PATH_VARIABLE] = "1"
+@contextlib.contextmanager
+def safe_multiprocessing() -> Iterator[None]:
+    """Apply `-P` to the workers and the resource tracker, which `multiprocessing` starts with `python -c`.
+
+    Start no program of the user's in this block. A script would not find the modules in its own folder.
+    """
+    before = os.environ.get(_SAFE_PATH_VARIABLE)
+    os.environ[_SAFE_PATH_VARIABLE] = "1"
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop(_SAFE_PATH_VARIABLE, None)
+        else:
+            os.environ[_SAFE_PATH_VARIABLE] = before

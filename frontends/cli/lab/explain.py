@@ -17,6 +17,7 @@ from frontends.cli import windows
 from frontends.cli.terminal.extras import require_extra
 from model.errors import Exit, Failure
 from orchestrator import safe_output
+from runtime.process.python_child import safe_multiprocessing
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -63,7 +64,7 @@ def _read(files: Sequence[Path], order: DateOrder | None, period: Period) -> Ite
         except Failure as failure:
             failures.append(failure)
     period = inputs.in_common_zone(period, sources)
-    with _progress(sum(source.size for source in sources)) as done:
+    with _progress(sum(source.size for source in sources)) as done, safe_multiprocessing():
         results = inputs.read_all(sources, partial(case.read_source, order=order, period=period), done)
     failures += [result for result in results if isinstance(result, Failure)]
     if usage := next((failure for failure in failures if failure.status is Exit.USAGE), None):

@@ -12,6 +12,7 @@ import click
 
 from frontends.cli import windows
 from frontends.cli.terminal.groups import LazyGroup
+from runtime.process.python_child import safe_multiprocessing
 
 MAX_WORKERS: Final = 61 if windows.IS_WINDOWS else 256
 """On Windows, `ProcessPoolExecutor` cannot wait for more."""
@@ -43,6 +44,7 @@ def sim(ctx: click.Context) -> None:
     hvc sim run node-killed         run an example scenario in virtual time
     hvc sim explore --seeds 200     try 200 random fault schedules
     """
+    ctx.with_resource(safe_multiprocessing())
     ctx.with_resource(_kill_workers_on_interrupt())
 
 

@@ -10,6 +10,7 @@ from multiprocessing.connection import Connection
 from typing import Any, TypeAlias, TypeVar
 
 from model.errors import Exit, Failure
+from runtime.process.python_child import safe_multiprocessing
 
 T = TypeVar("T")
 Report: TypeAlias = Callable[[Any], None]
@@ -24,7 +25,7 @@ async def in_process(work: Callable[[Report], T], report: Report = lambda _: Non
     context = get_context("spawn")  # a process that has threads must not fork
     pipe, other_end = context.Pipe()
     process = context.Process(target=_serve, args=(other_end,), daemon=True)
-    with other_end:
+    with other_end, safe_multiprocessing():
         process.start()
     try:
         await asyncio.to_thread(pipe.send, work)

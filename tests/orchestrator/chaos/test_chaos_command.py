@@ -104,6 +104,12 @@ def test_run_passes_and_its_schedule_replays_everywhere(lab: Lab) -> None:
         assert ElementTree.parse(lab.hvc.folder / f"{number}.xml").getroot().get("tests") == "1"
 
 
+def test_users_script_imports_a_module_from_its_own_folder(lab: Lab) -> None:
+    (lab.hvc.folder / "check_helper.py").write_text("")
+    (lab.hvc.folder / "check.py").write_text("import check_helper")
+    lab.ok("chaos", *ONE_ROUND, "--kind=kill", "--target=HyperV-1", "--verify=python3 check.py")
+
+
 def test_vm_at_its_failover_threshold_recovers_and_the_threshold_is_restored(lab: Lab) -> None:
     lab.ok("set", "cluster", "failover_threshold=0")
     for _ in range(2):  # the first crash causes only a restart

@@ -7,6 +7,7 @@ import os
 import textwrap
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -174,6 +175,37 @@ async def test_check_finds_lost_values_and_members_that_disagree(
         assert await application.check() == (not emptied)
         assert application.timeline.lost == (earlier if is_lost else set())
         assert list(application.timeline.findings[-1].lacking) == lacking
+
+
+@pytest.mark.parametrize("outage_s", [1, 3600])
+async def test_check_waits_for_the_end_of_an_outage_that_follows_the_recovery(tmp_path: Path, outage_s: int) -> None:
+    recovers = outage_s == 1
+    source = (
+        REPLICATED
+        + f"""
+    import time
+    store = add
+
+    def add(address, value):
+        broken = FOLDER / "broken"
+        if broken.exists() and time.time() - broken.stat().st_mtime < {outage_s}:
+            raise OSError("read-only")
+        store(address, value)
+    """
+    )
+    async with started(write_client(tmp_path, source)) as application:
+        until_acknowledged = application.until_acknowledged
+
+        async def break_after_recovery() -> bool:
+            is_served = await until_acknowledged()
+            if not (tmp_path / "broken").exists():
+                (tmp_path / "broken").touch()
+                application.timing = replace(TIMING, recovery_s=TIMEOUT_S if recovers else 0.3)
+            return is_served
+
+        with mock.patch.object(application, "until_acknowledged", break_after_recovery):
+            assert await application.check() == recovers
+        assert application.timeline.has_given_up != recovers
 
 
 async def test_values_of_a_run_that_began_later_are_ignored_but_garbage_is_not(tmp_path: Path) -> None:

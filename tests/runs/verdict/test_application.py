@@ -10,8 +10,8 @@ from orchestrator.chaos import html_report
 from runs.verdict import records as rec
 from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
 from runs.verdict.application_timeline import ApplicationTimeline
-from runs.verdict.availability import ACCOUNTED
-from runs.verdict.check import NOT_CHECKED
+from runs.verdict.availability import ACCOUNTED, check_downtime
+from runs.verdict.check import INCONCLUSIVE, NOT_CHECKED
 from runs.verdict.conduct import COVERED
 from runs.verdict.judge import judge
 from runs.verdict.report import context_lines
@@ -131,6 +131,20 @@ def test_write_that_is_acknowledged_after_the_time_for_a_recovery_does_not_save_
     run.write(5)
     run.read(a=(1, 2, 3, 5), b=(1, 2, 3, 5))
     assert run.problems() == {SERVES: "failed"}
+
+
+@pytest.mark.parametrize(("gave_up", "outcome"), [(True, "failed"), (False, "inconclusive")])
+def test_outage_that_follows_the_recovery_and_never_ends_does_not_pass(gave_up: bool, outcome: str) -> None:
+    run = ApplicationRun()
+    run.add(rec.ApplicationWriting(is_on=True))
+    run.write(7)
+    for value in range(8, 18):
+        run.write(value, "read-only")
+    run.add(rec.ApplicationWriting(is_on=False, gave_up=gave_up))
+    run.read(a=(1, 2, 3, 6, 7), b=(1, 2, 3, 6, 7))
+    assert run.problems() == {SERVES: outcome}
+    downtime = check_downtime(judge(run.end()).timeline, limit_s=60)
+    assert (downtime.outcome, downtime.text) == (INCONCLUSIVE, "the gap of the application had not ended")
 
 
 def test_late_reply_to_an_old_write_does_not_hide_the_recovery() -> None:
