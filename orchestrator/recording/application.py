@@ -198,7 +198,7 @@ class ApplicationClient:
         return reply
 
     async def _until_one_succeeds(self, operation: str) -> int:
-        """Try `setup` or `add` on each endpoint in turn, and return the last value. Raises Failure."""
+        """Try an operation on each endpoint in turn, and return the last value. Raises Failure."""
         end_s = time.monotonic() + self.timing.start_s
         errors: dict[str, str] = {}
         with waiting_for(f"the client's first {operation} to succeed") as wait:
@@ -243,6 +243,7 @@ class ApplicationClient:
         if len(self.members) == 1:
             return ""
         if "is_leader" in described.operations:
+            await self._until_one_succeeds("is_leader")  # later, an error only means that the member does not lead
             return BY_CLIENT
         adds = (self._call(name, "add", self.timing.call_s, value=self._new_value()) for name in self._processes)
         accepted = sum(reply.error is None for reply in await asyncio.gather(*adds))

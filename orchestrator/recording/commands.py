@@ -26,6 +26,12 @@ exec 3<&0 </dev/null
 exec /bin/sh -c "$1" 3<&-
 """
 """Runs $1, and kills the process group when standard input ends. A parent-death signal would reach only the shell."""
+_WAIT_FOR_RESULT: Final = """trap '[ $? = 143 ] && exit 143; trap - TERM; (sleep 2; kill 0) >/dev/null 2>&1 &' TERM; """
+"""Precedes a command, so that its shell does not die of SIGTERM before a program that handles the signal has exited.
+
+If the signal has ended that program, the shell ends too. If not, the rest of the command line gets 2 s, since it may be
+a loop. So the status is that of the whole command line, or it says that SIGTERM has ended it.
+"""
 
 
 def address_variables(endpoints: Mapping[str, str], note: Callable[[str], None]) -> dict[str, str]:
@@ -121,7 +127,7 @@ async def started(
     with os.fdopen(read_end, "rb") as lifeline, os.fdopen(write_end, "wb"):
         process = await asyncio.create_subprocess_exec(
             *("/bin/sh", "-c", _TIED_SHELL, "sh"),
-            command,
+            _WAIT_FOR_RESULT + command,
             env={**os.environ, **variables},
             stdin=lifeline,
             stdout=subprocess.PIPE,

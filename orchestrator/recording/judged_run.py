@@ -17,6 +17,8 @@ from orchestrator.operate.vms.guest_commands import run_in_guest
 from orchestrator.operate.vms.serial_console import SerialConsole
 from orchestrator.waiting import waiting_for
 from runs.recording.limits import REQUEST_S
+from runs.recording.recorder import POLL_S
+from runs.verdict.application import abandoned_addresses
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS, ConsoleRead
 
@@ -47,6 +49,8 @@ class JudgedRun:
         self.workload: commands.UserCommand | None = None
         self.application: ApplicationClient | None = None
         self._variables = variables
+        timing = ApplicationTiming()
+        self._application_timing = replace(timing, recovery_s=self.criteria.max_recovery_s or timing.recovery_s)
 
     def command(self, option: str, command: str) -> contextlib.AbstractAsyncContextManager[commands.UserCommand]:
         """Run a user's command during a block, with the VMs' present addresses in its environment."""
@@ -57,7 +61,6 @@ class JudgedRun:
         """Start the user's client. `stack` ends it. Raises Failure."""
         recorder = self.recorder
         hosts = recorder.clusters[HOSTS].clients
-        timing = ApplicationTiming()
         self.application = ApplicationClient(
             self.criteria.client,
             recorder.history,
@@ -65,7 +68,7 @@ class JudgedRun:
             variables={**self._variables, **commands.address_variables(recorder.endpoints(), recorder.note)},
             note=recorder.note,
             problem=recorder.error,
-            timing=replace(timing, recovery_s=self.criteria.max_recovery_s or timing.recovery_s),
+            timing=self._application_timing,
         )
         stack.push_async_callback(self.application.close)
         roles = [group.role for group in hosts.groups.values()]
@@ -121,6 +124,7 @@ class JudgedRun:
         if recorder.timeline.last_change_s > began_s:
             await recorder.until_served(REQUEST_S if unserved else limit_s)
         await self._stop_workload()
+        await self._until_addresses_are_held()
         recorder.say("reading back the acknowledged writes")
         await recorder.finish(interrupted=interrupted)
         if self.criteria.verify:
@@ -130,6 +134,14 @@ class JudgedRun:
         if self.criteria.watch and self.watcher.unrepaired:
             recorder.note(f"watching repairs nothing; still in force: {'; '.join(self.watcher.unrepaired)}")
         return await recorder.verdict()
+
+    async def _until_addresses_are_held(self) -> None:
+        """Give the guests the time for an application's recovery to take back their floating addresses."""
+        end_s = time.monotonic() + self._application_timing.recovery_s
+        with waiting_for("a guest to answer for each floating address") as wait:
+            while (abandoned := abandoned_addresses(self.recorder.timeline)) and time.monotonic() < end_s:
+                wait.reason = f"none does for {listed([seen.name for seen in abandoned])}"
+                await asyncio.sleep(POLL_S)
 
     async def _stop_workload(self) -> None:
         if self.workload is not None:

@@ -13,7 +13,7 @@ from model.status.health import summarize
 from .application_timeline import ApplicationTimeline, ReadFinding
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import Gap
-from .records import ApplicationWrite
+from .records import ApplicationWrite, FloatingAddressObserved
 from .timeline import FaultPeriod, RunTimeline
 
 KEEPS_WRITES: Final = "application: no acknowledged write is lost"
@@ -183,7 +183,7 @@ def _absent_in(faults: Sequence[FaultPeriod]) -> set[str]:
 
 
 def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
-    """Pass if no floating address was contested."""
+    """Pass if no floating address was contested, and each has a holder at the end."""
     for seen in timeline.floating:
         if len(seen.vms) > 1:
             period = Gap(seen.at_s, seen.at_s + 1)
@@ -191,7 +191,34 @@ def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
             at = timeline.time_of_day(seen.at_s)
             text = f"{listed(seen.vms)} kept answering for {seen.name} at {at} UTC ({faults})"
             return CheckResult(ONE_HOLDER, FAILED, text, period=period)
-    return CheckResult(ONE_HOLDER, PASSED, listed(list(dict.fromkeys(seen.name for seen in timeline.floating))))
+    for seen in abandoned_addresses(timeline):
+        text = f"no guest has answered for {seen.name} since {timeline.time_of_day(seen.at_s)} UTC"
+        remedy = "see the guests' consoles, or raise --max-recovery"
+        return CheckResult(ONE_HOLDER, FAILED, text, remedy, period=Gap(seen.at_s, timeline.end_s))
+    latest = _latest_observations(timeline)
+    if unheld := [seen.name for seen in latest if not seen.vms]:
+        return CheckResult(ONE_HOLDER, NOT_CHECKED, f"no guest answers for {listed(unheld)}", "see `hvc status`")
+    return CheckResult(ONE_HOLDER, PASSED, listed([seen.name for seen in latest]))
+
+
+def _latest_observations(timeline: RunTimeline) -> list[FloatingAddressObserved]:
+    return list({seen.name: seen for seen in timeline.floating}.values())
+
+
+def _holders(timeline: RunTimeline, address: str) -> set[str]:
+    """Return the VMs that have answered for a floating address at any time."""
+    return set[str]().union(*(seen.vms for seen in timeline.floating if seen.name == address))
+
+
+def abandoned_addresses(timeline: RunTimeline) -> list[FloatingAddressObserved]:
+    """Return the loss of each floating address that nobody has now, although a VM that had it should be serving.
+
+    A scenario without criteria has none, since its steps may take an address away on purpose.
+    """
+    if timeline.began.criteria is None:
+        return []
+    running = {stats.vm for stats in timeline.expected_clients()}
+    return [seen for seen in _latest_observations(timeline) if not seen.vms and running & _holders(timeline, seen.name)]
 
 
 def check_announcements(timeline: RunTimeline) -> CheckResult:
@@ -205,4 +232,6 @@ def check_announcements(timeline: RunTimeline) -> CheckResult:
             )
             remedy = "make the guest announce the address; in keepalived, set `vrrp_higher_prio_send_advert`"
             return CheckResult(ANNOUNCED, FAILED, text, remedy, period=period)
+    if not any(len(_holders(timeline, seen.name)) > 1 for seen in _latest_observations(timeline)):
+        return CheckResult(ANNOUNCED, NOT_CHECKED, "none has moved to another guest")
     return CheckResult(ANNOUNCED, PASSED, "no guest took one over in silence")

@@ -151,6 +151,7 @@ async def test_nonsense_is_never_taken_for_a_result(reply: str) -> None:
         ("PORT = 81\ndef add(address, value): pass\ndef read(address): return []", Exit.USAGE, "port 81"),
         ("def add(address, value): 1 / 0\ndef read(address): return []", Exit.INCONCLUSIVE, "ZeroDivisionError"),
         ("def add(address, value): pass\ndef read(address): return []", Exit.INCONCLUSIVE, "one lacks it"),
+        (REPLICATED + "    def is_leader(address): return {}['role']", Exit.INCONCLUSIVE, "is_leader fails.*KeyError"),
     ],
 )
 async def test_wrong_client_is_refused_before_any_fault(tmp_path: Path, source: str, status: Exit, text: str) -> None:

@@ -28,7 +28,7 @@ class ImaginedRun:
     """D1 starts on HV1. `disk` is what a read-back will find."""
 
     def __init__(
-        self, criteria: Criteria, *, kind: rec.ClientKind = rec.ClientKind.WRITER, flaws: tuple[str, ...] = ()
+        self, criteria: Criteria | None, *, kind: rec.ClientKind = rec.ClientKind.WRITER, flaws: tuple[str, ...] = ()
     ) -> None:
         self.now_s = 100.0
         self.records: list[rec.HistoryRecord] = []

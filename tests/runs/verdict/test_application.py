@@ -11,7 +11,7 @@ from runs.verdict import records as rec
 from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
 from runs.verdict.application_timeline import ApplicationTimeline
 from runs.verdict.availability import ACCOUNTED, check_downtime
-from runs.verdict.check import INCONCLUSIVE, NOT_CHECKED
+from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED
 from runs.verdict.conduct import COVERED
 from runs.verdict.judge import judge
 from runs.verdict.report import context_lines
@@ -160,6 +160,28 @@ def test_contested_floating_address_fails() -> None:
     run.add(rec.FloatingAddressObserved("shop", ("b",)))
     run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
     assert run.problems() == {ONE_HOLDER: "failed"}
+
+
+@pytest.mark.parametrize(
+    ("holders", "has_criteria", "one_holder", "announced"),
+    [
+        ([()], True, NOT_CHECKED, NOT_CHECKED),
+        ([("D1",)], True, PASSED, NOT_CHECKED),
+        ([("D1",), ()], True, FAILED, NOT_CHECKED),
+        ([("D1",), ()], False, NOT_CHECKED, NOT_CHECKED),
+        ([("stopped",), ()], True, NOT_CHECKED, NOT_CHECKED),
+        ([("D1",), (), ("b",)], True, PASSED, PASSED),
+    ],
+)
+def test_floating_address_passes_only_with_a_holder_and_its_announcement_only_after_a_move(
+    holders: list[tuple[str, ...]], has_criteria: bool, one_holder: object, announced: object
+) -> None:
+    run = ImaginedRun(Criteria() if has_criteria else None)
+    for vms in holders:
+        run.add(rec.FloatingAddressObserved("shop", vms))
+        run.serve(1)
+    outcomes = {check.name: check.outcome for check in judge(run.end()).checks}
+    assert (outcomes[ONE_HOLDER], outcomes[ANNOUNCED]) == (one_holder, announced)
 
 
 def test_reports_name_the_fault_of_a_lost_write_and_show_the_consoles() -> None:
