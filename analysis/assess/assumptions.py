@@ -207,6 +207,8 @@ def _of_times(lab: Lab) -> Iterator[str]:
         f"A VM is saved at {SAVED_MB_PER_S} MiB/s. A VM that preempts another waits until that VM is saved. See "
         "`offline_action` in [[vm]]."
     )
+    if any(group_set.after for group_set in lab.sets):
+        yield "A VM that fails over does not wait for other group sets. On Windows Server, it may."
     if lab.volumes:
         yield (
             "A VM on a shared volume pauses while its host is isolated, and while the volume waits for a new "

@@ -91,6 +91,11 @@ class ResourceDefinition(Value):
         """The name by which clients reach a Network Name, or ""."""
         return dict(self.properties).get("name", self.name) if self.type == NETWORK_NAME else ""
 
+    @property
+    def runs_program(self) -> bool:
+        """Whether it runs a command or a script of the user's."""
+        return any(key in ("command_line", "script_file") for key, _ in self.properties)
+
     def runs_like(self, other: ResourceDefinition) -> bool:
         """Return True if the resource monitor does the same for both, so that a change needs no restart."""
         return (self.type, self.properties) == (other.type, other.properties)

@@ -31,6 +31,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from model.cluster.core_groups import WITNESS
 from model.cluster.creation import ALL_WIPED, HOSTS_DISAGREE, REBUILD_REMEDY
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ResourceState, ServiceState, VolumeState
 from model.formats.wording import listed
@@ -194,7 +195,9 @@ def vote_problems(view: View) -> Iterator[HealthProblem]:
     waiting = [node.name for node in entitled if not node.dynamic_weight]
     even = len(entitled) % 2 == 0
     has_witness = bool(view.witness) and not view.witness_is_offline
-    if even and has_witness and not view.witness_dynamic_weight:
+    # A failed witness keeps its vote for a moment, but can no longer cast it.
+    has_failed = view.core.resource(WITNESS).state is ResourceState.FAILED
+    if even and has_witness and (has_failed or not view.witness_dynamic_weight):
         yield NO_WITNESS_VOTE
     elif len(waiting) > (1 if even and not has_witness else 0):  # one node may be the tie breaker
         yield from (HealthProblem(name, f"{name} has no vote yet") for name in waiting)

@@ -15,7 +15,7 @@ from model.formats.wording import format_seconds
 from runs.chaos.attacks import KINDS
 from runs.verdict.gaps import ClientStats
 from runs.verdict.judge import RunVerdict
-from runs.verdict.records import ClientKind, HistoryRecord, RequestEnded, RequestOutcome
+from runs.verdict.records import HistoryRecord, RequestEnded, RequestOutcome
 from runs.verdict.report import context_lines
 from runs.verdict.timeline import RunTimeline
 
@@ -114,7 +114,7 @@ def _between(start: int, end: int, fraction: float) -> int:
 
 
 def _charts(timeline: RunTimeline, history: Iterable[HistoryRecord]) -> list[LatencyChart]:
-    charts = {vm: LatencyChart(stats) for vm, stats in timeline.clients.items() if stats.kind is not ClientKind.STATE}
+    charts = {vm: LatencyChart(stats) for vm, stats in timeline.clients.items() if stats.kind.sends_requests}
     for record in history:
         if not isinstance(record, RequestEnded) or record.client not in charts:
             continue

@@ -26,11 +26,11 @@ exec 3<&0 </dev/null
 exec /bin/sh -c "$1" 3<&-
 """
 """Runs $1, and kills the process group when standard input ends. A parent-death signal would reach only the shell."""
-_WAIT_FOR_RESULT: Final = """trap '[ $? = 143 ] && exit 143; trap - TERM; (sleep 2; kill 0) >/dev/null 2>&1 &' TERM; """
+_WAIT_FOR_RESULT: Final = "trap '[ $? = 143 ] && exit 143; trap - TERM' TERM; "
 """Precedes a command, so that its shell does not die of SIGTERM before a program that handles the signal has exited.
 
-If the signal has ended that program, the shell ends too. If not, the rest of the command line gets 2 s, since it may be
-a loop. So the status is that of the whole command line, or it says that SIGTERM has ended it.
+If the signal has ended that program (status 143), the shell ends too. If not, it goes on until the next SIGTERM. So the
+status is that of the whole command line, or it says that SIGTERM has ended it.
 """
 
 
@@ -86,6 +86,8 @@ class UserCommand:
         """Send SIGTERM, and return how the command has ended."""
         was_running = not self.has_exited
         self._signal(signal.SIGTERM)
+        if not await self.until_exit(STOP_S):  # a loop has started its program again
+            self._signal(signal.SIGTERM)
         await asyncio.wait([self._reader], timeout=STOP_S)  # the shell may exit before its children have finished
         ended = await self.wait(STOP_S)
         if not was_running:

@@ -46,10 +46,10 @@ class _StateClient(ServiceClient):
     """Stands in for the client of a group that takes no requests, by reading the latest snapshot."""
 
     MIN_INTERVAL_S = 0.5
-    kind = rec.ClientKind.STATE
 
-    def __init__(self, why_unserved: Callable[[], str]) -> None:
+    def __init__(self, why_unserved: Callable[[], str], *, is_guest_node: bool) -> None:
         super().__init__(None)
+        self.kind = rec.ClientKind.GUEST_NODE if is_guest_node else rec.ClientKind.STATE
         self._why_unserved = why_unserved
 
     async def check(self, session: ClientSession) -> int:
@@ -124,7 +124,7 @@ class GroupClients(FollowedGroups):
         elif not role.vm.adapter_connected:
             self._note(f"{role.name} is not connected to a network, so only its state is judged")
         if role.resources or not role.vm.adapter_connected or role.name in self.guest_nodes:
-            return _StateClient(lambda: self._why_unserved(key))
+            return _StateClient(lambda: self._why_unserved(key), is_guest_node=role.name in self.guest_nodes)
         if role.vm.is_real:
             if not self._choice.has_user_client:
                 self._note(

@@ -190,6 +190,11 @@ class RunRecorder(Recorder):
                 lines = [error.text]
             self.history.add(rec.GroupExplained(client, tuple(lines)))
 
+    async def read_facts(self) -> None:
+        """Record the nodes' facts up to the latest poll. Raises Failure."""
+        for cluster in self.clusters:
+            await cluster.read_facts()
+
     async def catch_up(self) -> None:
         """Record the nodes' facts and the array's journal up to now. Raises Failure."""
         for cluster in self.clusters:

@@ -263,6 +263,17 @@ def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRoun
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
+def program_rounds(attacks: Sequence[Attack], cluster: ClusterView) -> list[AttackRound]:
+    """Return the kill of each host that runs a program of the user's. No assessment knows if that survives a crash."""
+    hosts = set()
+    for role in cluster.definition.groups:
+        group = cluster.group(role.name)
+        if group is not None and group.desired_online and any(resource.runs_program for resource in role.resources):
+            hosts.add(cluster.node_name(group.owner))
+    kills = [attack for attack in attacks if attack.kind == "kill" and attack.target in hosts]
+    return [AttackRound((kill,), pause=2.0, brief=False, aim=None) for kill in kills]
+
+
 def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Iterator[AttackRound]:
     """Yield rounds of 1 to `overlap` attacks without end. Every kind starts a round before any kind starts another."""
     rng = random.Random(seed)

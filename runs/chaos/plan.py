@@ -23,7 +23,7 @@ from runs.verdict.records import DesignAssessed, FaultsChosen, FaultsPlanned
 
 from . import thresholds
 from .attacker import Attacker
-from .attacks import Attack, AttackRound, draw_rounds, hardest_host, opening_round, select
+from .attacks import Attack, AttackRound, draw_rounds, hardest_host, opening_round, program_rounds, select
 from .design import AssessedDesign, AssessedFailure
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
 from .lab import ApplicationUnderTest, ChaosCluster
@@ -138,9 +138,15 @@ async def play(
     if attacker.may_continue:
         async with thresholds.relaxed(clusters, recorder, schedule):
             fails_back = design is not None and design.needs_placement
+            if design is not None and design.hosts:
+                killed = hardest_host(design.hosts, hosts)
+                if kills := program_rounds([attack for attack in attacks if attack.target != killed], hosts):
+                    await attacker.run(kills, math.inf, fails_back=fails_back)
             await attacker.run(itertools.chain(first_kill, rounds), seconds, fails_back=fails_back)
     if not has_migration_network(hosts):
         recorder.note("no network allows live migration, so drains and moves save each VM")
+    if any(group_set.after for group_set in hosts.definition.sets):
+        recorder.note("a failover here does not wait for group sets, so it may take longer on Windows Server")
     tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
     if untried := {attack.kind for attack in possible} - tried:
         recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")

@@ -28,6 +28,7 @@ class RecordedCluster:
         self.clients = clients
         self.conditions: dict[str, rec.GroupCondition] = {}
         self.onset_s = 0.0
+        self.time_scale = 1.0
         self._history = history
         self._clock = clock
         self._recorded: tuple[bool, dict[str, str], str] | None = None
@@ -38,6 +39,7 @@ class RecordedCluster:
         """Record what has changed. `extra_s` gives the time that a group needs besides the cluster's timers."""
         cluster = lab.cluster
         self.onset_s = onset_s(cluster.definition)
+        self.time_scale = cluster.definition.properties.time_scale
         changed = {}
         if cluster.quorum:  # otherwise the database may be outdated
             conditions = GroupConditions(cluster)

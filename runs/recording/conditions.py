@@ -9,6 +9,7 @@ from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.move_types import failing_back_by, saving_us
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import resiliency_us
+from model.cluster.resources import SCRIPT
 from model.cluster.vocabulary import US_PER_S, GroupState, MoveKind, NodeId, NodeState, ResourceState
 from model.cluster.votes import majority
 from model.formats.wording import listed
@@ -106,6 +107,17 @@ def possible_move(cluster: ClusterView, kind: MoveKind) -> MoveKind:
     return MoveKind.QUICK if kind is MoveKind.LIVE and not migrates_live else kind
 
 
+def _start_ms(role: Role) -> int:
+    """Return how long a group may take to come online, before the time scale. Only a script can delay a role."""
+    scripts = [resource for resource in role.resources if resource.type == SCRIPT]
+    return role.vm.boot_delay_ms + sum(script.policy.pending_timeout_ms for script in scripts)
+
+
+def _stop_ms(role: Role) -> int:
+    """Return how long a role's programs may take to go offline, before the time scale."""
+    return sum(resource.policy.pending_timeout_ms for resource in role.resources if resource.runs_program)
+
+
 class GroupConditions:
     """Computes the conditions of the groups in one view of a cluster, which must have quorum."""
 
@@ -113,7 +125,7 @@ class GroupConditions:
         self._cluster = cluster
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
-        self._longest_boot_ms = max((group.vm.boot_delay_ms for group in cluster.definition.groups), default=0)
+        self._longest_start_ms = max(map(_start_ms, cluster.definition.groups), default=0)
         volumes = () if cluster.best is None else cluster.best.volumes
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
@@ -143,14 +155,14 @@ class GroupConditions:
         restart_us = max(storage_loss_us, timing.looks_alive) + timing.of_ms(policy.restart_delay_ms)
         # The second detection time is for an election that splits the vote.
         regroup_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
-        total_us = regroup_us + max(host_loss_us, restart_us) + self._start_us(role)
+        total_us = regroup_us + max(host_loss_us, restart_us) + timing.of_ms(_stop_ms(role)) + self._start_us(role)
         return total_us / US_PER_S + MARGIN_S + START_PER_GROUP_S * len(self._cluster.groups)
 
     def _start_us(self, role: Role) -> int:
         """Return how long a group may take to start: its boot, and its wait for those that a host starts first."""
         groups = self._cluster.definition.groups
         earlier_rounds = (len(groups) - 1) // self._properties.concurrent_starts
-        return self._timing.of_ms(earlier_rounds * self._longest_boot_ms + role.vm.boot_delay_ms)
+        return self._timing.of_ms(earlier_rounds * self._longest_start_ms + _start_ms(role))
 
     def _why_stranded(self, group: GroupView) -> str:
         if not group.clustered:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -34,6 +35,7 @@ from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
 from .limits import REQUEST_S
+from .programs import ProgramRecord, ProgramRecords
 from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
@@ -72,6 +74,16 @@ class StopRequest(Protocol):
     def is_set(self) -> bool: ...
 
 
+@dataclass(frozen=True, slots=True)
+class _ProgramTrial:
+    """A program in a client's role, which must not fail again before `end_s`."""
+
+    client: str
+    program: ProgramRecord
+    earlier_failures: int
+    end_s: float
+
+
 class _UnseenWait:
     reason = ""
 
@@ -88,6 +100,7 @@ class Recorder(ABC):
         self.stated_ends_s: dict[int, float] = {}  # when each fault that has a duration ends, by its number
         self._options = options
         self._progress = progress
+        self._programs = ProgramRecords(clock.now_s())
         self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
@@ -98,6 +111,10 @@ class Recorder(ABC):
     @abstractmethod
     async def poll(self) -> None:
         """Record the present condition of every cluster. Raises Failure."""
+
+    @abstractmethod
+    async def read_facts(self) -> None:
+        """Record the nodes' facts up to the latest poll. Raises Failure."""
 
     @abstractmethod
     async def catch_up(self) -> None:
@@ -137,7 +154,7 @@ class Recorder(ABC):
     # The start
 
     def _record_start(self, clusters: Sequence[ClusterView], unix_time: float) -> None:
-        self.history.listeners.append(self.timeline.feed)
+        self.history.listeners += [self.timeline.feed, self._programs.feed]
         flaws: list[str] = []
         for cluster in clusters:
             flaws += quorum_flaws(cluster) if cluster.quorum else []
@@ -353,6 +370,42 @@ class Recorder(ABC):
                 await self.clock.sleep(TICK_S)
         return []
 
+    async def until_programs_last(self) -> list[str]:
+        """Wait until each program that has just started has kept running for a time. Describe those that fail.
+
+        Raises Failure.
+        """
+        if not any(self._expected_programs()):
+            return []
+        await self.poll()
+        await self.read_facts()
+        trials = list(self._expected_programs())
+        end_s = max((trial.end_s for trial in trials), default=0.0)
+        if names := [trial.client for trial in trials if trial.end_s > self.clock.now_s()]:
+            left_s = math.ceil(end_s - self.clock.now_s())
+            self.say(
+                f"  checking for {left_s} s that the programs of {listed(list(dict.fromkeys(names)))} keep running"
+            )
+        while self.clock.now_s() < end_s:
+            await self.clock.sleep(POLL_S)
+            await self.poll()
+            await self.read_facts()
+            if failed := [trial for trial in trials if trial.program.failures > trial.earlier_failures]:
+                return [f"{trial.client} does not stay online: {trial.program.describe_failures()}" for trial in failed]
+        return []
+
+    def _expected_programs(self) -> Iterator[_ProgramTrial]:
+        """Yield the user's programs in the groups that should be served."""
+        expected = {stats.vm for stats in self.timeline.expected_clients()}
+        for cluster in self.clusters:
+            for group in cluster.clients.groups.values():
+                for resource in group.role.resources:
+                    if resource.runs_program and group.client in expected:
+                        program = self._programs.of(cluster.number, group.role.name, resource.name)
+                        check_interval_s = resource.policy.is_alive_poll_interval_ms / 1000 * cluster.time_scale
+                        end_s = program.trial_end_s(check_interval_s)
+                        yield _ProgramTrial(group.client, program, program.failures, end_s)
+
     def _is_hopeless(self, failover: OwedFailover) -> bool:
         """Return True if a failover is overdue. A group still gets time to serve after a late move, or a repair."""
         if self.clock.now_s() - self.timeline.last_change_s < failover.allowed_s:
@@ -394,6 +447,9 @@ class Recorder(ABC):
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()
+        for trial in self._expected_programs():
+            if trial.program.failures:
+                self.note(f"{trial.client}: {trial.program.describe_failures()}")
 
     def _note_changed_groups(self) -> None:
         """Name the groups that the verdict does not expect to serve, or that it knows by an earlier name."""

@@ -211,7 +211,7 @@ def _holders(timeline: RunTimeline, address: str) -> set[str]:
 
 
 def abandoned_addresses(timeline: RunTimeline) -> list[FloatingAddressObserved]:
-    """Return the loss of each floating address that nobody has now, although a VM that had it should be serving.
+    """Return the loss of each floating address that no guest has now, although a VM that had it should be serving.
 
     A scenario without criteria has none, since its steps may take an address away on purpose.
     """

@@ -56,6 +56,12 @@ def _too_few_requests(problem: CheckResult, interval_s: float) -> CheckResult:
     return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=MORE_REQUESTS)
 
 
+def _state_is_too_coarse(result: CheckResult, client: str) -> CheckResult:
+    """Return the result for a limit that a group without requests may or may not have met."""
+    text = f"{result.text}, but only the state of {client} is known, which can be {NOTICE_S:g} s late"
+    return replace(result, outcome=INCONCLUSIVE, text=text, remedy="raise the limit, or measure it with --workload")
+
+
 def _left_down(timeline: RunTimeline, problem: CheckResult, gap: Gap, obstacle: str) -> CheckResult:
     """Return the result for a gap that outlasts its faults, because the cluster no longer starts the group."""
     text = f"{_describe(timeline, problem.client, gap)}, and the cluster has left it down: {obstacle}"
@@ -300,8 +306,10 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
 
 def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     """Pass if every gap has ended, and none was longer than the limit."""
-    if all(stats.kind is ClientKind.STATE for stats in timeline.clients.values()):
+    clients = [stats for stats in timeline.clients.values() if stats.kind is not ClientKind.GUEST_NODE]
+    if not clients:
         return CheckResult(DOWNTIME, INCONCLUSIVE, "no VM or role has a client", "start a VM before the run")
+    by_state = [stats.vm for stats in clients if stats.kind is ClientKind.STATE]
     results = []
     for client, gap in sorted(timeline.gaps(), key=lambda item: -item[1].seconds):
         cause = listed([fault.began.text for fault in timeline.causes(client, gap)] or [NO_FAULT])
@@ -309,10 +317,13 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
         observed_s = gap.seconds - gap.covered_s(timeline.stalls)
         interval_s = timeline.clients[client].interval_s if client in timeline.clients else 0.0
+        lag_s = NOTICE_S if client in by_state else 0.0
         # The outage may have begun an interval after the last success, and ended an interval before the next.
-        if observed_s - 2 * interval_s > limit_s:
+        if observed_s - 2 * interval_s - lag_s > limit_s:
             return replace(result, outcome=FAILED)
-        if observed_s > limit_s:
+        if lag_s and observed_s + lag_s > limit_s:
+            result = _state_is_too_coarse(result, client)
+        elif observed_s > limit_s:
             result = _too_few_requests(result, interval_s)
         elif gap.seconds > limit_s:
             result = _unobserved(timeline, result, gap)
@@ -323,7 +334,6 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     if still_down:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
-    clients = [stats for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE]
     interval_s = max(stats.interval_s for stats in clients)
     if interval_s > limit_s:
         text = f"requests every {format_seconds(interval_s)} can miss a gap of {limit_s:g} s"
@@ -334,7 +344,11 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         shortest = format_seconds(unseen_s)
         text = f"a VM that stalls for less than {shortest} may show no gap, and the limit is {limit_s:g} s"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise the limit, or the lab's time scale with it")
-    return results[0] if results else CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s")
+    results.append(CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s"))
+    result = next((result for result in results if result.outcome is not PASSED), results[0])
+    if by_state and limit_s < NOTICE_S and result.outcome is PASSED:
+        return _state_is_too_coarse(result, by_state[0])
+    return result
 
 
 def check_served(timeline: RunTimeline) -> CheckResult:
@@ -358,7 +372,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
             problems.append(CheckResult(SERVED, INCONCLUSIVE, text, "give the VM a `readiness` probe in the lab file"))
     if problems:
         return worst_of(problems)
-    reached = [stats.vm for stats in expected if stats.kind is not ClientKind.STATE]
+    reached = [stats.vm for stats in expected if stats.kind.sends_requests]
     if reached:
         return CheckResult(SERVED, PASSED, listed(reached))
     criteria = timeline.began.criteria

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from typing import Final
 
 from model.formats.counts import count
@@ -76,7 +77,12 @@ def _problem(timeline: RunTimeline, tried: FailureTried) -> CheckResult | None:
     if tried.prediction is Prediction.SURVIVES:
         # `check_failovers` says whether the cluster was too slow, or this machine.
         remedy = IDLE_MACHINE if period.covered_s(timeline.stalls) else _OUR_BUG
-        return CheckResult(SURVIVES, INCONCLUSIVE, text_with_prediction, remedy) if is_harmed else None
+        if is_harmed:
+            return CheckResult(SURVIVES, INCONCLUSIVE, text_with_prediction, remedy)
+        if fault.recovered_s == math.inf and any(recovery.problems for recovery in timeline.recoveries):
+            text = f"{tried.name}: the lab did not recover from it"
+            return CheckResult(SURVIVES, INCONCLUSIVE, text, "see the check of the recovery")
+        return None
     if is_harmed:
         remedy = f"{tried.advice or 'see `hvc assess`'}; or {accept}"
         return CheckResult(SURVIVES, FAILED, text, remedy, next(iter(tried.down), ""), period)

@@ -100,7 +100,13 @@ class ClientKind(Enum):
     HOST_ONLY = "host only"
     """The host of a real VM replies. Without a readiness probe, nothing reaches the guest."""
     STATE = "state"
-    """A node reports that the group runs. It is a guest node, or a role without a service."""
+    """A node reports that the group runs. It is a role without a service, or a VM without a network."""
+    GUEST_NODE = "guest node"
+    """As STATE, for the VM of a guest node. Its gaps are no downtime, because its roles have their own clients."""
+
+    @property
+    def sends_requests(self) -> bool:
+        return self not in (ClientKind.STATE, ClientKind.GUEST_NODE)
 
 
 class ClientStarted(_Record):

@@ -336,7 +336,7 @@ class RunTimeline:
         found = [] if application is None else [(APPLICATION, gap) for gap in application.gaps]
         faults_s = self.fault_times_s()
         for name, stats in self.clients.items():
-            if stats.kind is not rec.ClientKind.STATE and name not in members:
+            if stats.kind is not rec.ClientKind.GUEST_NODE and name not in members:
                 found += [(name, gap) for gap in stats.joined_gaps(faults_s)]
         return found
 

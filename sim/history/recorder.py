@@ -175,6 +175,9 @@ class SimulatedRecorder(Recorder):
 
     # Evidence
 
+    async def read_facts(self) -> None:
+        self._catch_up()
+
     async def catch_up(self) -> None:
         self._catch_up()
         self._array.finish()

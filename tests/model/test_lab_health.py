@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, NodeState, NodeStatus, ServiceState
+from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, NodeState, NodeStatus, ResourceState, ServiceState
 from model.lab.scenario_file import parse
 from model.status.cluster_view import ClusterView
 from model.status.health import Health, LabState, problems, verdict
@@ -51,6 +52,13 @@ def texts(lab: LabState) -> list[str]:
 def test_missing_votes_are_problems(votes: tuple[int, ...], witness_votes: int | None, expected: list[str]) -> None:
     """Only a tie breaker, or a witness with an odd number of nodes, has no vote in a healthy lab."""
     assert texts(lab_with(votes, witness_votes)) == expected
+
+
+def test_failed_witness_is_a_problem_before_it_has_lost_its_vote() -> None:
+    lab = lab_with((1, 1), 1)
+    core = CoreGroups().with_resource(CoreResource(WITNESS, state=ResourceState.FAILED))
+    views = [replace(view, core=core) for view in lab.cluster.replies.values()]
+    assert texts(with_views(lab, *views)) == ["the witness has no vote"]
 
 
 def test_forced_quorum_is_degraded() -> None:

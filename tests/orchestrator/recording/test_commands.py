@@ -34,6 +34,7 @@ def test_variable_that_two_vms_would_share_is_left_out_with_a_note() -> None:
         ("exec {} 3", 3),
         ("cd / && {} 3 2>&1", 3),
         ("{} 0 && exit 4", 4),
+        ("{} 0; sleep 2.5; exit 5", 5),
         ("{} default", None),
         ("{} default; true", None),
         ("while {} default; do :; done", None),

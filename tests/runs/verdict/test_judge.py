@@ -160,6 +160,30 @@ def test_watched_gap_of_unknown_cause_has_a_default_limit(
     assert run.problems() == dict.fromkeys(failed, "failed")
 
 
+@pytest.mark.parametrize(
+    ("kind", "limit_s", "outcome"),
+    [
+        (rec.ClientKind.STATE, 4, "failed"),
+        (rec.ClientKind.STATE, 10, "inconclusive"),
+        (rec.ClientKind.STATE, 12, "passed"),
+        (rec.ClientKind.READER, 10, "passed"),
+    ],
+)
+def test_limit_on_downtime_also_holds_for_a_role_that_takes_no_requests(
+    kind: rec.ClientKind, limit_s: float, outcome: str
+) -> None:
+    run = ImaginedRun(replace(ATTACK, max_downtime_s=limit_s), kind=kind)
+    run.fail_over(8)
+    (downtime,) = (check for check in judge(run.end()).checks if check.name == DOWNTIME)
+    assert downtime.outcome.value == outcome
+
+
+def test_gap_of_a_guest_node_is_no_downtime() -> None:
+    run = ImaginedRun(ATTACK, kind=rec.ClientKind.GUEST_NODE)
+    run.fail_over(8)
+    assert RunTimeline(run.end()).gaps() == []
+
+
 def test_downtime_is_not_blamed_on_a_harmless_fault_that_was_repaired_before_it() -> None:
     run = ImaginedRun(replace(WATCH, max_downtime_s=1))
     run.serve()

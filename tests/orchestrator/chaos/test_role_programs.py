@@ -1,0 +1,90 @@
+"""`hvc chaos` on roles that run the user's own programs and scripts."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from model.errors import Exit
+from runs.verdict.availability import DOWNTIME, RECOVERS
+from tests.frontends.cli.preloaded import PROGRAM
+from tests.support.hvc import Hvc
+
+pytestmark = [pytest.mark.system, pytest.mark.independent]
+
+# HV-1 is the host that is hardest to replace, so the opening fault does not reach the role.
+LAB = """
+cluster = {{ name = "PROGRAMS", timing = "lab" }}
+properties = {{ same_subnet_threshold = 20 }}
+san = {{ paths = 2 }}
+node = [{{ name = "HV-1" }}, {{ name = "HV-2" }}, {{ name = "HV-3" }}]
+lun = [{{ id = 1, size = "16 MiB" }}, {{ id = 2, size = "1 GiB" }}, {{ id = 3, size = "64 MiB" }}]
+witness = {{ lun = 1 }}
+volume = [{{ name = "V1", lun = 2 }}]
+vm = [{{ name = "A", volume = "V1", owner = "HV-1" }}, {{ name = "B", volume = "V1", owner = "HV-1" }}]
+
+[[group]]
+name = "Shop"
+lun = 3
+owner = "HV-3"
+
+[[group.resource]]
+name = "Program"
+{resource}
+"""
+APPLICATION = """
+type = "Generic Application"
+restart_threshold = 1000
+properties = {{ command_line = "sh app.sh", current_directory = "{folder}" }}
+"""
+SCRIPT = """
+type = "Generic Script"
+pending_timeout_ms = 600000
+properties = {{ script_file = "{folder}/slow.py" }}
+"""
+LOCKING_PROGRAM = """
+if [ -e lock ]; then sleep 3; {on_stale_lock}; exit 1; fi
+touch lock
+trap 'rm lock; exit 0' TERM
+while :; do sleep 0.2; done
+"""
+SHORT_RUN = ("--minutes=0.001", "--seed=2")
+
+
+def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
+    """Run `hvc chaos` on a new lab, and return the text of each failed check by its name."""
+    hvc = Hvc(folder)
+    (folder / "lab.toml").write_text(LAB.format(resource=resource.format(folder=folder)))
+    command = [PROGRAM, "chaos", "--json", *options]
+    try:
+        started = hvc("up", "--trust")
+        assert started.returncode == Exit.OK, started.stderr
+        done = subprocess.run(command, cwd=folder, env=hvc.environment, capture_output=True, text=True, timeout=600)
+    finally:
+        hvc("down", "--purge")
+    checks = json.loads(done.stdout)["checks"]
+    failed = {check["name"]: check["text"] for check in checks if check["outcome"] == "failed"}
+    assert done.returncode == (Exit.FAILED if failed else Exit.OK), done.stderr + done.stdout
+    return failed
+
+
+@pytest.mark.parametrize("options", [SHORT_RUN, ("--watch", "--workload=hvc kill HV-3; sleep 8; hvc start HV-3")])
+def test_program_that_keeps_exiting_after_a_crash_fails_the_run(tmp_path: Path, options: tuple[str, ...]) -> None:
+    (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="true"))
+    failed = failed_checks(tmp_path, APPLICATION, "--max-recovery=20", *options)
+    assert "Shop" in failed[RECOVERS]
+
+
+def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="rm lock"))
+    assert failed_checks(tmp_path, APPLICATION, *SHORT_RUN) == {}
+
+
+def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tmp_path: Path) -> None:
+    (tmp_path / "slow.py").write_text("import time\ndef online(properties):\n    time.sleep(25)\n")
+    failed = failed_checks(tmp_path, SCRIPT, *SHORT_RUN, "--max-downtime=18")
+    assert list(failed) == [DOWNTIME]
+    assert failed[DOWNTIME].startswith("Shop was down")
