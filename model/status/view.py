@@ -203,7 +203,12 @@ class RunPhase(Enum):
 
 
 class RunView(Value):
-    """A group that is active on this node."""
+    """A group that is active on this node.
+
+    Attributes:
+        checked_us: For each resource of a role that is not Offline, how long it had been online when it last passed
+            a thorough health check. That is 0 before the first one, and while a check is overdue.
+    """
 
     group: str
     fencing_token: FencingToken
@@ -215,6 +220,7 @@ class RunView(Value):
     suspended: bool = False  # an operator has paused the VM
     check_address: str = ""  # where the VM answers the client check; a guest node has another `address`
     broken: bool = False  # from the shell: an injected fault is in force in the VM
+    checked_us: tuple[tuple[str, int], ...] = ()
 
 
 class InjectedFaultView(Value):

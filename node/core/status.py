@@ -128,11 +128,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         disconnected=core.interfaces.disconnected,
         unanswering=_unanswering(core, now) if state.leads else (),
         paths=tuple(PathView(name, name in core.array_access.working) for name in core.up_paths),
-        runs=tuple(
-            RunView(run.group, run.fencing_token, _phase(run), run.disk_full, run.out_of_space, suspended=run.suspended)
-            for run in core.groups.runs.values()
-            if run.boots
-        ),
+        runs=tuple(_run(core, now, run) for run in core.groups.runs.values() if run.boots),
         forced=database.forced,
         disk_only=database.disk_only,
         rules=database.rules,
@@ -142,6 +138,18 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         detached_disks=tuple(vhd_view(shown.virtual, disk) for disk in shown.layout.detached_disks),
         core=database.core,
         votes_will_change=state.leads and core.planner.votes_will_change(),
+    )
+
+
+def _run(core: Parts, now: Instant, run: Run) -> RunView:
+    return RunView(
+        run.group,
+        run.fencing_token,
+        _phase(run),
+        disk_full=run.disk_full,
+        out_of_space=run.out_of_space,
+        suspended=run.suspended,
+        checked_us=core.groups.work.checked_uptimes(now, run),
     )
 
 

@@ -141,7 +141,7 @@ class JudgedRun:
     async def _until_programs_last(self) -> None:
         """Record a failed recovery if a role's program keeps failing. A scenario without criteria may intend that."""
         recorder = self.recorder
-        if recorder.timeline.began.criteria is None:
+        if recorder.timeline.began.criteria is None or recorder.timeline.errors:
             return
         began_s = time.monotonic()
         while problems := await recorder.until_programs_last():

@@ -399,7 +399,7 @@ class Attacker:
                 left_s = began_s + self._recovery_s - self._clock.now_s()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
             healthy_s = self._clock.now_s()
-            problems = problems or await self._recorder.until_programs_last()
+            problems = problems or await self._recorder.until_programs_last(self._stop)  # the end waits anyway
             if not problems or self._clock.now_s() - began_s >= self._recovery_s:
                 ended_s = self._clock.now_s() if problems else healthy_s
                 self._recorder.history.add(RecoveryEnded(began_s, tuple(problems), at_s=ended_s))

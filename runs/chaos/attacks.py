@@ -263,15 +263,27 @@ def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRoun
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
-def program_rounds(attacks: Sequence[Attack], cluster: ClusterView) -> list[AttackRound]:
-    """Return the kill of each host that runs a program of the user's. No assessment knows if that survives a crash."""
-    hosts = set()
+def program_rounds(attacks: Sequence[Attack], clusters: Sequence[ClusterView]) -> list[AttackRound]:
+    """Return the kill of each host that runs a program of the user's. No assessment knows if that survives a crash.
+
+    `clusters` has the host cluster first.
+    """
+    hosts, *nested = clusters
+    targets = _nodes_with_programs(hosts)
+    for cluster in nested:
+        guest_nodes = _nodes_with_programs(cluster)
+        targets.update(hosts.node_name(vm.owner) for vm in hosts.groups if vm.name in guest_nodes)
+    kills = [attack for attack in attacks if attack.kind == "kill" and attack.target in targets]
+    return [AttackRound((kill,), pause=2.0, brief=False, aim=None) for kill in kills]
+
+
+def _nodes_with_programs(cluster: ClusterView) -> set[str]:
+    nodes = set()
     for role in cluster.definition.groups:
         group = cluster.group(role.name)
         if group is not None and group.desired_online and any(resource.runs_program for resource in role.resources):
-            hosts.add(cluster.node_name(group.owner))
-    kills = [attack for attack in attacks if attack.kind == "kill" and attack.target in hosts]
-    return [AttackRound((kill,), pause=2.0, brief=False, aim=None) for kill in kills]
+            nodes.add(cluster.node_name(group.owner))
+    return nodes
 
 
 def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Iterator[AttackRound]:

@@ -102,7 +102,8 @@ async def play(
     """
     attacks = plan.select(possible, risky=plan.risky)
     matching = plan.select(possible, risky=True)
-    hosts = (await clusters[0].state()).cluster
+    start = [(await cluster.state()).cluster for cluster in clusters]
+    hosts = start[0]
     design = plan.design
     first_hosts = {group.name: hosts.node_name(group.owner) for group in hosts.groups if group.desired_online}
     attacker = Attacker(
@@ -140,7 +141,7 @@ async def play(
             fails_back = design is not None and design.needs_placement
             if design is not None and design.hosts:
                 killed = hardest_host(design.hosts, hosts)
-                if kills := program_rounds([attack for attack in attacks if attack.target != killed], hosts):
+                if kills := program_rounds([attack for attack in attacks if attack.target != killed], start):
                     await attacker.run(kills, math.inf, fails_back=fails_back)
             await attacker.run(itertools.chain(first_kill, rounds), seconds, fails_back=fails_back)
     if not has_migration_network(hosts):

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from model.cluster.vocabulary import US_PER_S
 from model.links.table import LinkRule
+from model.status.cluster_view import ClusterView
 from model.status.health import LabState
 from runs.clock import Clock
 from runs.verdict import records as rec
@@ -21,6 +22,7 @@ class RecordedCluster:
     Attributes:
         conditions: The latest condition of each client's group.
         onset_s: How long a fault may take to affect a VM, at the cluster's latest timing.
+        view: The cluster at the latest poll.
     """
 
     def __init__(self, number: int, clients: FollowedGroups, history: RunHistory, clock: Clock) -> None:
@@ -28,7 +30,7 @@ class RecordedCluster:
         self.clients = clients
         self.conditions: dict[str, rec.GroupCondition] = {}
         self.onset_s = 0.0
-        self.time_scale = 1.0
+        self.view: ClusterView | None = None
         self._history = history
         self._clock = clock
         self._recorded: tuple[bool, dict[str, str], str] | None = None
@@ -39,7 +41,7 @@ class RecordedCluster:
         """Record what has changed. `extra_s` gives the time that a group needs besides the cluster's timers."""
         cluster = lab.cluster
         self.onset_s = onset_s(cluster.definition)
-        self.time_scale = cluster.definition.properties.time_scale
+        self.view = cluster
         changed = {}
         if cluster.quorum:  # otherwise the database may be outdated
             conditions = GroupConditions(cluster)

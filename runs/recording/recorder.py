@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -35,7 +34,7 @@ from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
 from .limits import REQUEST_S
-from .programs import ProgramRecord, ProgramRecords
+from .programs import MAX_WAIT_S, ProgramRecord, ProgramRecords
 from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
@@ -72,16 +71,6 @@ class StopRequest(Protocol):
     """Tells whether the user has asked the run to stop, as an `asyncio.Event` does."""
 
     def is_set(self) -> bool: ...
-
-
-@dataclass(frozen=True, slots=True)
-class _ProgramTrial:
-    """A program in a client's role, which must not fail again before `end_s`."""
-
-    client: str
-    program: ProgramRecord
-    earlier_failures: int
-    end_s: float
 
 
 class _UnseenWait:
@@ -370,41 +359,43 @@ class Recorder(ABC):
                 await self.clock.sleep(TICK_S)
         return []
 
-    async def until_programs_last(self) -> list[str]:
-        """Wait until each program that has just started has kept running for a time. Describe those that fail.
-
-        Raises Failure.
-        """
-        if not any(self._expected_programs()):
+    async def until_programs_last(self, stop: StopRequest | None = None) -> list[str]:
+        """Wait until each of the user's programs `has_lasted`. Describe those that fail meanwhile. Raises Failure."""
+        if not self._expected_programs():
             return []
         await self.poll()
         await self.read_facts()
-        trials = list(self._expected_programs())
-        end_s = max((trial.end_s for trial in trials), default=0.0)
-        if names := [trial.client for trial in trials if trial.end_s > self.clock.now_s()]:
-            left_s = math.ceil(end_s - self.clock.now_s())
-            self.say(
-                f"  checking for {left_s} s that the programs of {listed(list(dict.fromkeys(names)))} keep running"
-            )
-        while self.clock.now_s() < end_s:
+        earlier_failures = {program: program.failures for program in self._expected_programs()}
+        began_s = report_at_s = self.clock.now_s()
+        while stop is None or not stop.is_set():
+            if failed := [program for program, before in earlier_failures.items() if program.failures > before]:
+                return [program.describe_failures() for program in failed]
+            waiting = [program for program, view in self._expected_programs().items() if not program.has_lasted(view)]
+            if not waiting:
+                break
+            names = listed([f"{program.name!r} of {program.group}" for program in waiting])
+            if self.clock.now_s() - began_s >= MAX_WAIT_S:
+                remedy = "lower `is_alive_poll_interval_ms` or `deadlock_timeout_ms`"
+                self.error(f"{names} passed no health check within {MAX_WAIT_S:g} s ({remedy})")
+                break
+            if self.clock.now_s() >= report_at_s:
+                self.say(f"  waiting for {names} to keep running, and to pass a health check")
+                report_at_s += 2 * REPORT_EVERY_S
             await self.clock.sleep(POLL_S)
             await self.poll()
             await self.read_facts()
-            if failed := [trial for trial in trials if trial.program.failures > trial.earlier_failures]:
-                return [f"{trial.client} does not stay online: {trial.program.describe_failures()}" for trial in failed]
         return []
 
-    def _expected_programs(self) -> Iterator[_ProgramTrial]:
-        """Yield the user's programs in the groups that should be served."""
+    def _expected_programs(self) -> dict[ProgramRecord, ClusterView | None]:
+        """Return the user's programs in the groups that should be served, each with the view of its cluster."""
         expected = {stats.vm for stats in self.timeline.expected_clients()}
+        programs = {}
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
                 for resource in group.role.resources:
                     if resource.runs_program and group.client in expected:
-                        program = self._programs.of(cluster.number, group.role.name, resource.name)
-                        check_interval_s = resource.policy.is_alive_poll_interval_ms / 1000 * cluster.time_scale
-                        end_s = program.trial_end_s(check_interval_s)
-                        yield _ProgramTrial(group.client, program, program.failures, end_s)
+                        programs[self._programs.of(cluster.number, group.role.name, resource.name)] = cluster.view
+        return programs
 
     def _is_hopeless(self, failover: OwedFailover) -> bool:
         """Return True if a failover is overdue. A group still gets time to serve after a late move, or a repair."""
@@ -447,9 +438,9 @@ class Recorder(ABC):
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()
-        for trial in self._expected_programs():
-            if trial.program.failures:
-                self.note(f"{trial.client}: {trial.program.describe_failures()}")
+        for program in self._expected_programs():
+            if program.failures:
+                self.note(program.describe_failures())
 
     def _note_changed_groups(self) -> None:
         """Name the groups that the verdict does not expect to serve, or that it knows by an earlier name."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from typing import Final
 
 from model.formats.counts import count
@@ -79,10 +78,7 @@ def _problem(timeline: RunTimeline, tried: FailureTried) -> CheckResult | None:
         remedy = IDLE_MACHINE if period.covered_s(timeline.stalls) else _OUR_BUG
         if is_harmed:
             return CheckResult(SURVIVES, INCONCLUSIVE, text_with_prediction, remedy)
-        if fault.recovered_s == math.inf and any(recovery.problems for recovery in timeline.recoveries):
-            text = f"{tried.name}: the lab did not recover from it"
-            return CheckResult(SURVIVES, INCONCLUSIVE, text, "see the check of the recovery")
-        return None
+        return _unrecovered(SURVIVES, tried.name) if timeline.has_failed_to_recover(fault) else None
     if is_harmed:
         remedy = f"{tried.advice or 'see `hvc assess`'}; or {accept}"
         return CheckResult(SURVIVES, FAILED, text, remedy, next(iter(tried.down), ""), period)
@@ -92,12 +88,20 @@ def _problem(timeline: RunTimeline, tried: FailureTried) -> CheckResult | None:
     return CheckResult(SURVIVES, INCONCLUSIVE, text_with_prediction, remedy)
 
 
+def _unrecovered(check: str, fault: str) -> CheckResult:
+    return CheckResult(
+        check, INCONCLUSIVE, f"{fault}: the lab did not recover from it", "see the check of the recovery"
+    )
+
+
 def check_maintenance(timeline: RunTimeline) -> CheckResult | None:
     """Pass if each drain and move of a healthy lab has succeeded. Return None if there was none."""
     faults = [fault for fault in timeline.faults.values() if fault.began.survivable]
     operations = [fault for fault in faults if fault.began.kind in MAINTENANCE_KINDS]
     problems = []
     for fault in operations:
+        if timeline.has_failed_to_recover(fault):
+            problems.append(_unrecovered(MAINTENANCE, fault.began.text))
         if not fault.no_effect:
             continue
         text = f"{fault.began.text}: {fault.no_effect}"

@@ -280,6 +280,10 @@ class RunTimeline:
         """Return the repaired faults from which the lab has not recovered yet."""
         return [fault for fault in self.faults.values() if fault.repaired_s < fault.recovered_s == math.inf]
 
+    def has_failed_to_recover(self, fault: FaultPeriod) -> bool:
+        """Return True if the wait for a healthy lab after a fault has ended with problems."""
+        return fault.recovered_s == math.inf and any(recovery.problems for recovery in self.recoveries)
+
     def failovers(self) -> list[OwedFailover]:
         """Return the failovers that were owed in any cluster."""
         found = []

@@ -18,7 +18,7 @@ from typing import TypeAlias
 from model.cluster.dependencies import is_satisfied, resource_names
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing
-from model.cluster.resources import EntryPoint, ResourceDefinition, disk_name
+from model.cluster.resources import SCRIPT, EntryPoint, ResourceDefinition, disk_name
 from model.cluster.vocabulary import Instant, ResourceState
 from model.history.facts import FactKind, FactValue, times
 from node.core.database.database import Group
@@ -47,6 +47,8 @@ class ControlledResource:
         self.token = 0
         self.since = Instant(0)  # when the call was made
         self.looks_alive_at = self.is_alive_at = Instant(0)
+        self.online_at = Instant(0)
+        self.checked_us = 0  # how long it had been online when it last passed a thorough check
         self.failures: list[Instant] = []  # the failures that led to a restart
         self.restart_at: Instant | None = None
         self.retries = False  # the pending restart is for RetryPeriodOnFailure
@@ -131,6 +133,16 @@ class ResourceControl:
             if held.state is ResourceState.FAILED and held.wanted
         }
 
+    def checked_uptimes(self, now: Instant) -> tuple[tuple[str, int], ...]:
+        """Return `RunView.checked_us`."""
+        uptimes = []
+        for held in self._held.values():
+            interval_us = self._timing.of_ms(held.definition.policy.is_alive_poll_interval_ms)
+            may_hang = held.call is not None and now - held.since > interval_us
+            if held.state is not ResourceState.OFFLINE:
+                uptimes.append((held.name, 0 if may_hang else held.checked_us))
+        return tuple(uptimes)
+
     @property
     def over(self) -> bool:
         """Whether the role is stopping and all its resources have stopped."""
@@ -200,6 +212,7 @@ class ResourceControl:
         match call:
             case EntryPoint.ONLINE if ok:
                 held.unconfirmed = False
+                held.online_at = now
                 self._poll_from(now, held)
                 self._set_state(held, ResourceState.ONLINE, reason or "the resource came online")
             case EntryPoint.ONLINE:
@@ -216,6 +229,9 @@ class ResourceControl:
                 self._fail(now, held, f"IsAlive failed: {reason}")
             case EntryPoint.IS_ALIVE:
                 held.unconfirmed = False
+                held.checked_us = held.since - held.online_at
+            case EntryPoint.LOOKS_ALIVE if held.definition.runs_program and held.definition.type != SCRIPT:
+                held.checked_us = held.since - held.online_at  # both checks of a process are the same
             case _:
                 pass
         self.advance(now)
@@ -387,6 +403,7 @@ class ResourceControl:
 
     def _set_state(self, held: ControlledResource, state: ResourceState, reason: str) -> None:
         before, held.state = held.state, state
+        held.checked_us = 0
         self.revision += 1
         change = f"{before.name} to {state.name}: {reason}"
         self._out.fact(FactKind.RESOURCE_CHANGED, change, **self._me, resource=held.name, state=state.name)

@@ -176,6 +176,11 @@ class Workloads:
         found = self._controls.get(name)
         return found[1].problems() if found is not None and found[0] == fencing_token else {}
 
+    def checked_uptimes(self, now: Instant, run: Run) -> tuple[tuple[str, int], ...]:
+        """Return `RunView.checked_us` for an instance of a group."""
+        found = self._controls.get(run.group)
+        return found[1].checked_uptimes(now) if found is not None and found[0] == run.fencing_token else ()
+
     def array_back(self, now: Instant, since: Instant) -> None:
         """Handle the end of an array outage that began at `since`."""
         for name, (_, control) in tuple(self._controls.items()):

@@ -440,6 +440,26 @@ class RunView(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class CheckedUsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     GROUP_FIELD_NUMBER: _builtins.int
     FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     PHASE_FIELD_NUMBER: _builtins.int
@@ -450,6 +470,7 @@ class RunView(_message.Message):
     SUSPENDED_FIELD_NUMBER: _builtins.int
     CHECK_ADDRESS_FIELD_NUMBER: _builtins.int
     BROKEN_FIELD_NUMBER: _builtins.int
+    CHECKED_US_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     fencing_token: _builtins.int
     phase: _builtins.str
@@ -462,6 +483,8 @@ class RunView(_message.Message):
     suspended: _builtins.bool
     check_address: _builtins.str
     broken: _builtins.bool
+    @_builtins.property
+    def checked_us(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
     def __init__(
         self,
         *,
@@ -475,10 +498,11 @@ class RunView(_message.Message):
         suspended: _builtins.bool = ...,
         check_address: _builtins.str = ...,
         broken: _builtins.bool = ...,
+        checked_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "guest_heartbeat", b"guest_heartbeat"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "address", b"address", "broken", b"broken", "check_address", b"check_address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "guest_heartbeat", b"guest_heartbeat", "out_of_space", b"out_of_space", "phase", b"phase", "suspended", b"suspended"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "address", b"address", "broken", b"broken", "check_address", b"check_address", "checked_us", b"checked_us", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "guest_heartbeat", b"guest_heartbeat", "out_of_space", b"out_of_space", "phase", b"phase", "suspended", b"suspended"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__guest_heartbeat: _TypeAlias = _typing.Literal["guest_heartbeat"]  # noqa: Y015
     _WhichOneofArgType__guest_heartbeat: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat"]  # noqa: Y015

@@ -43,7 +43,20 @@ properties = {{ command_line = "sh app.sh", current_directory = "{folder}" }}
 SCRIPT = """
 type = "Generic Script"
 pending_timeout_ms = 600000
-properties = {{ script_file = "{folder}/slow.py" }}
+deadlock_timeout_ms = 250000
+properties = {{ script_file = "{folder}/role.py" }}
+"""
+HANGING_SCRIPT = """
+import pathlib, time
+lock = pathlib.Path(__file__).with_name("lock")
+def online(properties):
+    global was_locked
+    was_locked = lock.exists()
+    lock.touch()
+def offline(properties):
+    lock.unlink()
+def is_alive(properties):
+    time.sleep(600 if was_locked else 0)
 """
 LOCKING_PROGRAM = """
 if [ -e lock ]; then sleep 3; {on_stale_lock}; exit 1; fi
@@ -78,13 +91,18 @@ def test_program_that_keeps_exiting_after_a_crash_fails_the_run(tmp_path: Path, 
     assert "Shop" in failed[RECOVERS]
 
 
+def test_script_whose_health_check_hangs_after_a_crash_fails_the_run(tmp_path: Path) -> None:
+    (tmp_path / "role.py").write_text(HANGING_SCRIPT)
+    assert "Shop" in failed_checks(tmp_path, SCRIPT, "--max-recovery=20", *SHORT_RUN)[RECOVERS]
+
+
 def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
     (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="rm lock"))
     assert failed_checks(tmp_path, APPLICATION, *SHORT_RUN) == {}
 
 
 def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tmp_path: Path) -> None:
-    (tmp_path / "slow.py").write_text("import time\ndef online(properties):\n    time.sleep(25)\n")
+    (tmp_path / "role.py").write_text("import time\ndef online(properties):\n    time.sleep(25)\n")
     failed = failed_checks(tmp_path, SCRIPT, *SHORT_RUN, "--max-downtime=18")
     assert list(failed) == [DOWNTIME]
     assert failed[DOWNTIME].startswith("Shop was down")

@@ -16,6 +16,7 @@ from runs.verdict import records as rec
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
 from runs.verdict.check import INCONCLUSIVE, PASSED
 from runs.verdict.conduct import REPLAYED, TESTED
+from runs.verdict.design import MAINTENANCE
 from runs.verdict.history import HistoryFile, read_history
 from runs.verdict.judge import judge
 from runs.verdict.timeline import GUEST_NODE, OWN_NETWORK, RunTimeline
@@ -176,6 +177,15 @@ def test_limit_on_downtime_also_holds_for_a_role_that_takes_no_requests(
     run.fail_over(8)
     (downtime,) = (check for check in judge(run.end()).checks if check.name == DOWNTIME)
     assert downtime.outcome.value == outcome
+
+
+def test_drain_from_which_the_lab_does_not_recover_has_not_succeeded() -> None:
+    run = ImaginedRun(ATTACK)
+    run.serve()
+    run.add(rec.FaultBegan(1, "drain", "drain HV1", survivable=True))
+    run.add(rec.FaultEnded(1))
+    run.add(rec.RecoveryEnded(run.now_s, ("D1 has failed",)))
+    assert run.problems()[MAINTENANCE] == "inconclusive"
 
 
 def test_gap_of_a_guest_node_is_no_downtime() -> None:

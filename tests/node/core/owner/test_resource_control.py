@@ -337,3 +337,21 @@ def test_stale_report_is_ignored() -> None:
     assert group.is_new_report(newer)
     assert group.reported(newer).resources[0].state is ResourceState.FAILED
     assert group.reported(newer).revision == 6
+
+
+def test_checked_uptime_of_a_script_needs_a_completed_is_alive() -> None:
+    bench = Bench(role(ResourceDefinition("S", "Generic Script", (("script_file", "s.py"),))))
+
+    def checked_s() -> float:
+        return dict(bench.work.checked_uptimes(bench.now, bench.run))["S"] / US_PER_S
+
+    bench.answer(0, True)
+    bench.pass_time(10)
+    bench.answer(0, True)
+    assert checked_s() == 0, "LooksAlive is not enough"
+    bench.pass_time(50)
+    bench.answer(0, True)
+    assert checked_s() == 60
+    bench.pass_time(60)
+    bench.pass_time(61)
+    assert checked_s() == 0, "the next check hangs"
