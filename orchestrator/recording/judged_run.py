@@ -20,7 +20,7 @@ from runs.recording.limits import REQUEST_S
 from runs.recording.recorder import POLL_S
 from runs.verdict.application import abandoned_addresses
 from runs.verdict.judge import RunVerdict
-from runs.verdict.records import HOSTS, ConsoleRead, RecoveryEnded
+from runs.verdict.records import HOSTS, ConsoleRead
 
 from . import commands
 from .application import ApplicationClient, ApplicationTiming
@@ -124,8 +124,9 @@ class JudgedRun:
         if recorder.timeline.last_change_s > began_s:
             await recorder.until_served(REQUEST_S if unserved else limit_s)
         await self._stop_workload()
-        if not (unserved or has_waited):  # otherwise the run cannot pass anyway
-            await self._until_programs_last()
+        # A scenario without criteria may intend a failing program.
+        if recorder.timeline.began.criteria is not None and not (unserved or has_waited or recorder.timeline.errors):
+            await recorder.check_programs(self.recovery_s)
         if not unserved:
             await self._until_addresses_are_held()
         recorder.say("reading back the acknowledged writes")
@@ -137,18 +138,6 @@ class JudgedRun:
         if self.criteria.watch and self.watcher.unrepaired:
             recorder.note(f"watching repairs nothing; still in force: {'; '.join(self.watcher.unrepaired)}")
         return await recorder.verdict()
-
-    async def _until_programs_last(self) -> None:
-        """Record a failed recovery if a role's program keeps failing. A scenario without criteria may intend that."""
-        recorder = self.recorder
-        if recorder.timeline.began.criteria is None or recorder.timeline.errors:
-            return
-        began_s = time.monotonic()
-        while problems := await recorder.until_programs_last():
-            left_s = began_s + self.recovery_s - time.monotonic()
-            if left_s <= 0 or await recorder.until_served(left_s):
-                recorder.history.add(RecoveryEnded(began_s, tuple(problems)))
-                return
 
     async def _until_addresses_are_held(self) -> None:
         """Give the guests the time for an application's recovery to take back their floating addresses."""

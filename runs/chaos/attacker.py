@@ -98,7 +98,7 @@ class Attacker:
     @property
     def may_continue(self) -> bool:
         """False once the run is stopped, or a round has gone wrong."""
-        has_failed = self.is_unrecovered or self._has_harmed_application
+        has_failed = self.is_unrecovered or self._has_harmed_application or bool(self._timeline.failing_programs)
         return not (has_failed or self._stop.is_set() or self._timeline.errors)
 
     async def run(self, rounds: Iterable[AttackRound], seconds: float, *, fails_back: bool = False) -> None:
@@ -129,6 +129,13 @@ class Attacker:
             await self._reset_failure_counts()  # the next run opens under the lab's own threshold
         except Failure as error:
             self._recorder.error(error.text)
+
+    async def run_singly(self, rounds: Iterable[AttackRound], *, fails_back: bool) -> None:
+        """Play each round as if it were the first, so that the lab's own thresholds can stay. Raises Failure."""
+        for attack_round in rounds:
+            if self.may_continue and not self._has_missed_failover:
+                await self._reset_failure_counts()
+                await self.run([attack_round], math.inf, fails_back=fails_back)
 
     async def _reset_failure_counts(self) -> None:
         """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""
@@ -224,8 +231,8 @@ class Attacker:
                 await self.pause(self._length_s(attack, attack_round))
                 if self._stop.is_set():
                     break
-            if not attack_round.brief:
-                await self.until_failed_over()
+            if not attack_round.brief and await self.until_failed_over() and survivable:
+                await self.check_programs()  # before the repair, since a program may work on the lost host only
         except Failure as error:
             if not active:
                 raise
@@ -248,13 +255,23 @@ class Attacker:
         self._schedule_failovers()
         return not self._has_missed_failover
 
+    async def check_programs(self) -> bool:
+        """Wait until the programs of roles have lasted, and return False if they have not."""
+        began_s = self._clock.now_s()
+        have_lasted = await self._recorder.check_programs(self._recovery_s, self._stop)
+        if (waited_s := self._clock.now_s() - began_s) >= POLL_S:
+            self._schedule.wait(waited_s)
+        return have_lasted
+
     async def recover(self, fault: int | None = None, *, as_operator: bool = False) -> None:
         """Wait for a healthy lab, and show the downtime of the fault with this number.
 
         With `as_operator`, start the groups and volumes that the cluster has given up on.
         """
-        await self._until_healthy(as_operator=as_operator)
-        if fault is not None and not self.is_unrecovered:
+        await self._until_healthy(as_operator=as_operator or bool(self._timeline.failing_programs))
+        if self.is_unrecovered or self._timeline.errors or not await self.check_programs():
+            return
+        if fault is not None:
             downtime_s = self._timeline.downtime_s(self._timeline.faults[fault])
             gap = f"the longest gap was {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
             self._recorder.say(f"  healthy; {gap}")
@@ -398,11 +415,8 @@ class Attacker:
             if not problems:
                 left_s = began_s + self._recovery_s - self._clock.now_s()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
-            healthy_s = self._clock.now_s()
-            problems = problems or await self._recorder.until_programs_last(self._stop)  # the end waits anyway
             if not problems or self._clock.now_s() - began_s >= self._recovery_s:
-                ended_s = self._clock.now_s() if problems else healthy_s
-                self._recorder.history.add(RecoveryEnded(began_s, tuple(problems), at_s=ended_s))
+                self._recorder.history.add(RecoveryEnded(began_s, tuple(problems), at_s=self._clock.now_s()))
                 self.is_unrecovered = bool(problems)
                 return
             if self._clock.now_s() >= report_at_s:

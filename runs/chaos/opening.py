@@ -128,6 +128,7 @@ class Opening:
         if failure.prediction is Prediction.SURVIVES:
             await self._attacker.pause(2 * self._attacker.detection_s)
             if await self._attacker.until_failed_over():
+                await self._attacker.check_programs()
                 return []
         else:
             expected_s = failure.downtime_s * self._hosts.definition.properties.time_scale + MARGIN_S

@@ -117,6 +117,7 @@ async def play(
         hold_s=plan.hold_s,
         application=application,
     )
+    fails_back = design is not None and design.needs_placement
     first_kill: list[AttackRound] = []
     if design is not None:
         opening = Opening(clusters[0], attacker, recorder, schedule, stop)
@@ -128,6 +129,9 @@ async def play(
                 recorder.error(error.text)
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
+        killed = hardest_host(design.hosts, hosts) if design.hosts else ""
+        kills = program_rounds([attack for attack in attacks if attack.target != killed], start)
+        await attacker.run_singly(kills, fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
         if plan.judged_criteria().require_failover:
@@ -138,11 +142,6 @@ async def play(
     rounds, seconds = _rounds(plan, attacks, covering)
     if attacker.may_continue:
         async with thresholds.relaxed(clusters, recorder, schedule):
-            fails_back = design is not None and design.needs_placement
-            if design is not None and design.hosts:
-                killed = hardest_host(design.hosts, hosts)
-                if kills := program_rounds([attack for attack in attacks if attack.target != killed], start):
-                    await attacker.run(kills, math.inf, fails_back=fails_back)
             await attacker.run(itertools.chain(first_kill, rounds), seconds, fails_back=fails_back)
     if not has_migration_network(hosts):
         recorder.note("no network allows live migration, so drains and moves save each VM")

@@ -8,6 +8,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.links.table import LinkRule
 from model.status.cluster_view import ClusterView
 from model.status.health import LabState
+from model.status.view import RunView
 from runs.clock import Clock
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
@@ -22,7 +23,6 @@ class RecordedCluster:
     Attributes:
         conditions: The latest condition of each client's group.
         onset_s: How long a fault may take to affect a VM, at the cluster's latest timing.
-        view: The cluster at the latest poll.
     """
 
     def __init__(self, number: int, clients: FollowedGroups, history: RunHistory, clock: Clock) -> None:
@@ -30,10 +30,16 @@ class RecordedCluster:
         self.clients = clients
         self.conditions: dict[str, rec.GroupCondition] = {}
         self.onset_s = 0.0
-        self.view: ClusterView | None = None
+        self._view: ClusterView | None = None
         self._history = history
         self._clock = clock
         self._recorded: tuple[bool, dict[str, str], str] | None = None
+
+    def run_of(self, name: str) -> RunView | None:
+        """Return the instance of a group that its owner reported at the latest poll."""
+        if self._view is None or (group := self._view.group(name)) is None:
+            return None
+        return self._view.run(group)
 
     def _record_condition(
         self, lab: LabState, link_faults: Sequence[LinkRule], extra_s: Callable[[str], float]
@@ -41,7 +47,7 @@ class RecordedCluster:
         """Record what has changed. `extra_s` gives the time that a group needs besides the cluster's timers."""
         cluster = lab.cluster
         self.onset_s = onset_s(cluster.definition)
-        self.view = cluster
+        self._view = cluster
         changed = {}
         if cluster.quorum:  # otherwise the database may be outdated
             conditions = GroupConditions(cluster)

@@ -6,13 +6,14 @@ the program has passed a health check some time later.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.formats.counts import count
 from model.formats.wording import format_seconds
-from model.status.cluster_view import ClusterView
+from model.status.view import RunView
 from runs.verdict.records import FactLogged, HistoryRecord
 
 MIN_TRIAL_S: Final = 10.0
@@ -27,31 +28,48 @@ class ProgramRecord:
 
     Attributes:
         started_s: When it last came online, or else when the run began.
+        failed_s: When it last failed.
         longest_life_s: The longest time for which it was online before a failure.
     """
 
     group: str
     name: str
     started_s: float
+    failed_s: float = -math.inf
+    fencing_token: int = 0
     failures: int = 0
     longest_life_s: float = 0.0
-    last_life_s: float = 0.0
 
-    def has_lasted(self, cluster: ClusterView | None) -> bool:
+    def __str__(self) -> str:
+        return f"{self.name!r} of {self.group}"
+
+    def feed(self, state: str, fencing_token: int, at_s: float) -> None:
+        """Process a change of its state."""
+        if fencing_token < self.fencing_token:  # a thawed host reports an instance that another has replaced
+            return
+        self.fencing_token = fencing_token
+        if state == ResourceState.ONLINE.name:
+            self.started_s = at_s
+        elif state == ResourceState.FAILED.name:
+            if self.failed_s < self.started_s:  # otherwise it has failed to start
+                self.longest_life_s = max(self.longest_life_s, at_s - self.started_s)
+            self.failures += 1
+            self.failed_s = at_s
+
+    def is_failing(self, since_s: float) -> bool:
+        """Return True if it has failed after this time, or has not been online since its last failure."""
+        return self.failed_s >= min(since_s, self.started_s)
+
+    def has_lasted(self, run: RunView) -> bool:
         """Return True if it has passed a health check long enough after its start, or if it is Offline."""
-        group = None if cluster is None else cluster.group(self.group)
-        run = None if cluster is None or group is None else cluster.run(group)
-        if run is None:
-            return False
         checked_us = dict(run.checked_us).get(self.name)
         trial_s = min(max(MIN_TRIAL_S, 2 * self.longest_life_s), MAX_TRIAL_S)
         return checked_us is None or checked_us >= trial_s * US_PER_S
 
     def describe_failures(self) -> str:
-        """Return a clause about its failures, of which there must be one."""
-        life = format_seconds(round(self.last_life_s))
-        failures = count(self.failures, "failure")
-        return f"the resource {self.name!r} of {self.group} had {failures}, the last {life} after its start"
+        """Return a clause about its failures."""
+        life = format_seconds(round(self.longest_life_s))
+        return f"the resource {self} had {count(self.failures, 'failure')}, at most {life} after a start"
 
 
 class ProgramRecords:
@@ -71,9 +89,4 @@ class ProgramRecords:
             return
         about = record.fact.about
         program = self.of(record.cluster, about.get("group", ""), about.get("resource", ""))
-        if about.get("state") == ResourceState.ONLINE.name:
-            program.started_s = max(program.started_s, record.at_s)  # a host's facts can be read late
-        elif about.get("state") == ResourceState.FAILED.name:
-            program.failures += 1
-            program.last_life_s = max(0.0, record.at_s - program.started_s)
-            program.longest_life_s = max(program.longest_life_s, program.last_life_s)
+        program.feed(about.get("state", ""), int(about.get("fencing_token", 0)), record.at_s)

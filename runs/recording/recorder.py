@@ -23,6 +23,7 @@ from model.scenario.injection import GroupStop, owed_repairs, stop_in
 from model.scenario.replies import PollReply
 from model.status.cluster_view import ClusterView
 from model.status.health import summarize
+from model.status.view import RunView
 from runs.clock import Clock, ShownWait
 from runs.verdict import records as rec
 from runs.verdict.failovers import OwedFailover
@@ -359,42 +360,52 @@ class Recorder(ABC):
                 await self.clock.sleep(TICK_S)
         return []
 
-    async def until_programs_last(self, stop: StopRequest | None = None) -> list[str]:
-        """Wait until each of the user's programs `has_lasted`. Describe those that fail meanwhile. Raises Failure."""
-        if not self._expected_programs():
-            return []
-        await self.poll()
-        await self.read_facts()
-        earlier_failures = {program: program.failures for program in self._expected_programs()}
+    async def check_programs(self, limit_s: float, stop: StopRequest | None = None) -> bool:
+        """Wait until each of the user's programs `has_lasted`, and record the result. Raises Failure.
+
+        The cluster gets `limit_s` to cure one that fails. Return False if one has not lasted, or the wait was stopped.
+        """
+        if self.timeline.failing_programs:
+            return False
         began_s = report_at_s = self.clock.now_s()
-        while stop is None or not stop.is_set():
-            if failed := [program for program, before in earlier_failures.items() if program.failures > before]:
-                return [program.describe_failures() for program in failed]
-            waiting = [program for program, view in self._expected_programs().items() if not program.has_lasted(view)]
+        while self._expected_programs():
+            await self.poll()
+            await self.read_facts()
+            now_s = self.clock.now_s()
+            runs = self._expected_programs()
+            waiting = [program for program, run in runs.items() if run is None or not program.has_lasted(run)]
+            names = listed([str(program) for program in waiting])
             if not waiting:
+                self.history.add(rec.ProgramsChecked(tuple(map(str, runs)), at_s=now_s))
                 break
-            names = listed([f"{program.name!r} of {program.group}" for program in waiting])
-            if self.clock.now_s() - began_s >= MAX_WAIT_S:
-                remedy = "lower `is_alive_poll_interval_ms` or `deadlock_timeout_ms`"
-                self.error(f"{names} passed no health check within {MAX_WAIT_S:g} s ({remedy})")
-                break
-            if self.clock.now_s() >= report_at_s:
+            if now_s - began_s >= limit_s:
+                if failing := [program for program in waiting if program.is_failing(began_s + limit_s)]:
+                    problems = tuple(program.describe_failures() for program in failing)
+                    self.say(f"  {summarize(problems)}")
+                    await self.explain(failing[0].group)  # now, because a repair may remove the cause
+                    self.history.add(rec.ProgramsChecked((), problems, failing[0].group, at_s=now_s))
+                    return False
+                if now_s - began_s >= MAX_WAIT_S or all(runs[program] is None for program in waiting):
+                    self.error(f"{names} passed no health check within {now_s - began_s:.0f} s")
+                    return False
+            if stop is not None and stop.is_set():
+                return False
+            if now_s >= report_at_s:
                 self.say(f"  waiting for {names} to keep running, and to pass a health check")
                 report_at_s += 2 * REPORT_EVERY_S
             await self.clock.sleep(POLL_S)
-            await self.poll()
-            await self.read_facts()
-        return []
+        return True
 
-    def _expected_programs(self) -> dict[ProgramRecord, ClusterView | None]:
-        """Return the user's programs in the groups that should be served, each with the view of its cluster."""
+    def _expected_programs(self) -> dict[ProgramRecord, RunView | None]:
+        """Return the user's programs in the groups that should be served, each with its group's instance, if any."""
         expected = {stats.vm for stats in self.timeline.expected_clients()}
         programs = {}
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
                 for resource in group.role.resources:
                     if resource.runs_program and group.client in expected:
-                        programs[self._programs.of(cluster.number, group.role.name, resource.name)] = cluster.view
+                        program = self._programs.of(cluster.number, group.role.name, resource.name)
+                        programs[program] = cluster.run_of(group.role.name)
         return programs
 
     def _is_hopeless(self, failover: OwedFailover) -> bool:
@@ -439,7 +450,7 @@ class Recorder(ABC):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()
         for program in self._expected_programs():
-            if program.failures:
+            if program.failures and not self.timeline.failing_programs:
                 self.note(program.describe_failures())
 
     def _note_changed_groups(self) -> None:

@@ -23,7 +23,7 @@ from .application_timeline import APPLICATION
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
-from .records import HOSTS, ClientKind
+from .records import HOSTS, ClientKind, ProgramsChecked
 from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
@@ -31,6 +31,7 @@ ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
+PROGRAMS_LAST: Final = "hosts: the programs of roles keep running"
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
 _KILL_ONE_HOST: Final = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
 
@@ -379,6 +380,17 @@ def check_served(timeline: RunTimeline) -> CheckResult:
     has_other_evidence = criteria is None or bool(criteria.verify)
     outcome = NOT_CHECKED if has_other_evidence else INCONCLUSIVE
     return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add a verify command")
+
+
+def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResult:
+    """Pass if the user's programs have passed a health check some time after they started."""
+    if not checked.problems:
+        return CheckResult(PROGRAMS_LAST, PASSED, listed(checked.lasted))
+    faults = timeline.root_faults()
+    text = summarize(checked.problems) + (f" (after {faults[-1].began.text})" if faults else "")
+    period = Gap(faults[-1].began.at_s if faults else timeline.begin_s, checked.at_s)
+    remedy = "make it start on each possible owner, also after a crash"
+    return CheckResult(PROGRAMS_LAST, FAILED, text, remedy, checked.group, period)
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

@@ -89,9 +89,7 @@ def _problem(timeline: RunTimeline, tried: FailureTried) -> CheckResult | None:
 
 
 def _unrecovered(check: str, fault: str) -> CheckResult:
-    return CheckResult(
-        check, INCONCLUSIVE, f"{fault}: the lab did not recover from it", "see the check of the recovery"
-    )
+    return CheckResult(check, INCONCLUSIVE, f"{fault}: the lab did not recover from it", "see the other checks")
 
 
 def check_maintenance(timeline: RunTimeline) -> CheckResult | None:

@@ -129,6 +129,8 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
         yield conduct.check_steps(timeline.steps)
     if timeline.recoveries or (criteria is not None and criteria.max_recovery_s is not None):
         yield availability.check_recovery(timeline)
+    if timeline.program_check is not None:
+        yield availability.check_programs(timeline, timeline.program_check)
     served = availability.check_served(timeline)
     failed_s = timeline.steps.at_s if timeline.steps is not None and timeline.steps.problem else math.inf
     if served.outcome is FAILED and any(fault.repaired_s > failed_s for fault in timeline.faults.values()):

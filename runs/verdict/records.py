@@ -370,6 +370,14 @@ class RecoveryEnded(_Record):
     awaited: bool = True
 
 
+class ProgramsChecked(_Record):
+    """The user's programs in roles have `lasted` beyond a health check, or there are `problems`, as with `group`."""
+
+    lasted: tuple[str, ...]
+    problems: tuple[str, ...] = ()
+    group: str = ""
+
+
 # The cluster and the array
 
 
@@ -481,6 +489,7 @@ HistoryRecord: TypeAlias = (
     | FaultBegan
     | FaultEnded
     | RecoveryEnded
+    | ProgramsChecked
     | ClusterObserved
     | FactLogged
     | GroupExplained

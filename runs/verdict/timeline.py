@@ -92,6 +92,8 @@ class RunTimeline:
         """Whether the options of a chaos run have chosen its faults."""
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
         self.recoveries: list[rec.RecoveryEnded] = []
+        self.program_check: rec.ProgramsChecked | None = None
+        """The latest one. None follows one that has found problems."""
         self.stalls: list[Gap] = []
         self.busy: list[Gap] = []
         self.commands: dict[str, rec.CommandEnded] = {}
@@ -140,6 +142,8 @@ class RunTimeline:
                 self._fault_ended(record)
             case rec.RecoveryEnded():
                 self._recovery(record)
+            case rec.ProgramsChecked():
+                self.program_check = record
             case rec.MachineBusy():
                 _extend(self.stalls if record.stalled else self.busy, Gap(record.since_s, record.at_s))
             case rec.RunBegan():
@@ -259,6 +263,11 @@ class RunTimeline:
         times += [fault.repaired_s for fault in repaired if fault.repaired_s < math.inf]
         return max(times, default=self.begin_s)
 
+    @property
+    def failing_programs(self) -> tuple[str, ...]:
+        """What is wrong with the programs that do not keep running."""
+        return () if self.program_check is None else self.program_check.problems
+
     def root_faults(self) -> list[FaultPeriod]:
         """Return the faults to count and list, without those that are the consequence of another."""
         return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
@@ -281,7 +290,9 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if fault.repaired_s < fault.recovered_s == math.inf]
 
     def has_failed_to_recover(self, fault: FaultPeriod) -> bool:
-        """Return True if the wait for a healthy lab after a fault has ended with problems."""
+        """Return True if the wait for a healthy lab, or for the programs of roles, has failed after a fault."""
+        if self.failing_programs and fault in self.root_faults()[-1:]:
+            return True
         return fault.recovered_s == math.inf and any(recovery.problems for recovery in self.recoveries)
 
     def failovers(self) -> list[OwedFailover]:

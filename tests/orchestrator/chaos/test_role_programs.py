@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from runs.verdict.availability import DOWNTIME, RECOVERS
+from runs.verdict.availability import DOWNTIME, PROGRAMS_LAST
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 
@@ -64,6 +64,14 @@ touch lock
 trap 'rm lock; exit 0' TERM
 while :; do sleep 0.2; done
 """
+UNLOCK_AT_EIGHTH_START = 'echo >>starts; [ "$(wc -l <starts)" -lt 8 ] || rm lock'
+# The parent of the program's resource monitor is its node.
+ONE_HOST_PROGRAM = """
+node=$(cut -d ' ' -f 4 /proc/$PPID/stat)
+grep -qa HV-3 /proc/$node/cmdline || { sleep 5; exit 1; }
+while :; do sleep 0.2; done
+"""
+AFTER_ITS_CRASH = "(after kill HV-3)"
 SHORT_RUN = ("--minutes=0.001", "--seed=2")
 
 
@@ -88,12 +96,26 @@ def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
 def test_program_that_keeps_exiting_after_a_crash_fails_the_run(tmp_path: Path, options: tuple[str, ...]) -> None:
     (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="true"))
     failed = failed_checks(tmp_path, APPLICATION, "--max-recovery=20", *options)
-    assert "Shop" in failed[RECOVERS]
+    assert "Shop" in failed[PROGRAMS_LAST]
 
 
 def test_script_whose_health_check_hangs_after_a_crash_fails_the_run(tmp_path: Path) -> None:
     (tmp_path / "role.py").write_text(HANGING_SCRIPT)
-    assert "Shop" in failed_checks(tmp_path, SCRIPT, "--max-recovery=20", *SHORT_RUN)[RECOVERS]
+    assert AFTER_ITS_CRASH in failed_checks(tmp_path, SCRIPT, "--max-recovery=20", *SHORT_RUN)[PROGRAMS_LAST]
+
+
+def test_program_that_works_on_its_first_host_only_fails_the_run(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(ONE_HOST_PROGRAM)
+    resource = APPLICATION.replace("restart_threshold = 1000", "")
+    assert AFTER_ITS_CRASH in failed_checks(tmp_path, resource, "--max-recovery=20", *SHORT_RUN)[PROGRAMS_LAST]
+
+
+def test_program_that_uses_up_the_labs_own_threshold_after_a_crash_fails_the_run(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(
+        LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START).replace("sleep 3", ":")
+    )
+    resource = APPLICATION.replace("restart_threshold = 1000", "")
+    assert AFTER_ITS_CRASH in failed_checks(tmp_path, resource, "--max-recovery=20", *SHORT_RUN)[PROGRAMS_LAST]
 
 
 def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
