@@ -131,11 +131,19 @@ class Attacker:
             self._recorder.error(error.text)
 
     async def run_singly(self, rounds: Iterable[AttackRound], *, fails_back: bool) -> None:
-        """Play each round as if it were the first, so that the lab's own thresholds can stay. Raises Failure."""
+        """Play each round as if it were the first, so that the lab's own thresholds can stay.
+
+        A run that is stopped before the end of these rounds cannot pass.
+        """
         for attack_round in rounds:
             if self.may_continue and not self._has_missed_failover:
-                await self._reset_failure_counts()
+                try:
+                    await self._reset_failure_counts()
+                except Failure as error:
+                    self._recorder.error(error.text)
                 await self.run([attack_round], math.inf, fails_back=fails_back)
+            if self._stop.is_set():
+                self._recorder.error(f"the run was stopped before the end of {attack_round.attacks[0]}")
 
     async def _reset_failure_counts(self) -> None:
         """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""

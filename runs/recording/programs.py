@@ -12,7 +12,6 @@ from typing import Final
 
 from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.formats.counts import count
-from model.formats.wording import format_seconds
 from model.status.view import RunView
 from runs.verdict.records import FactLogged, HistoryRecord
 
@@ -68,8 +67,7 @@ class ProgramRecord:
 
     def describe_failures(self) -> str:
         """Return a clause about its failures."""
-        life = format_seconds(round(self.longest_life_s))
-        return f"the resource {self} had {count(self.failures, 'failure')}, at most {life} after a start"
+        return f"the resource {self} had {count(self.failures, 'failure')} during the run"
 
 
 class ProgramRecords:

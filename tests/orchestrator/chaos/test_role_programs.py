@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from runs.verdict.availability import DOWNTIME, PROGRAMS_LAST
+from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 
@@ -111,11 +111,13 @@ def test_program_that_works_on_its_first_host_only_fails_the_run(tmp_path: Path)
 
 
 def test_program_that_uses_up_the_labs_own_threshold_after_a_crash_fails_the_run(tmp_path: Path) -> None:
-    (tmp_path / "app.sh").write_text(
-        LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START).replace("sleep 3", ":")
-    )
+    program = LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START).replace("sleep 3", ":")
+    (tmp_path / "app.sh").write_text(program)
     resource = APPLICATION.replace("restart_threshold = 1000", "")
-    assert AFTER_ITS_CRASH in failed_checks(tmp_path, resource, "--max-recovery=20", *SHORT_RUN)[PROGRAMS_LAST]
+    # The role may fail too soon for a poll to see it Online, and then its program is never waited for.
+    problem = failed_checks(tmp_path, resource, "--max-recovery=20", *SHORT_RUN)[FAILS_OVER]
+    assert "Shop" in problem
+    assert "while HV-3 is dead" in problem
 
 
 def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
