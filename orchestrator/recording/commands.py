@@ -29,8 +29,8 @@ exec /bin/sh -c "$1" 3<&-
 _WAIT_FOR_RESULT: Final = "trap '[ $? = 143 ] && exit 143; trap - TERM' TERM; "
 """Precedes a command, so that its shell does not die of SIGTERM before a program that handles the signal has exited.
 
-If the signal has ended that program (status 143), the shell ends too. If not, it goes on until the next SIGTERM. So the
-status is that of the whole command line, or it says that SIGTERM has ended it.
+If the signal has ended that program (status 143), the shell ends too. If not, it runs the rest of the command line
+until the next SIGTERM. So the status is that of the whole command line, or it says that SIGTERM has ended it.
 """
 
 

@@ -258,23 +258,24 @@ def hardest_host(hosts: Collection[str], cluster: ClusterView) -> str:
 
 def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRound:
     """Return the kill of the `hardest_host`, risky or not, for a run that is to kill hosts."""
-    kills = {attack.target: attack for attack in attacks if attack.kind == "kill"}
-    kill = kills[hardest_host(kills, cluster)]
+    hosts = [attack.target for attack in attacks if attack.kind == "kill"]
+    return kill_round(attacks, hardest_host(hosts, cluster))
+
+
+def kill_round(attacks: Sequence[Attack], host: str) -> AttackRound:
+    """Return the kill of a host, as an attack that the lab must survive."""
+    kill = next(attack for attack in attacks if attack.kind == "kill" and attack.target == host)
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
-def program_rounds(attacks: Sequence[Attack], clusters: Sequence[ClusterView]) -> list[AttackRound]:
-    """Return the kill of each host that runs a program of the user's. No assessment knows if that survives a crash.
-
-    `clusters` has the host cluster first.
-    """
+def hosts_with_programs(clusters: Sequence[ClusterView]) -> set[str]:
+    """Return the hosts on which a role runs a program of the user's. `clusters` has the host cluster first."""
     hosts, *nested = clusters
     targets = _nodes_with_programs(hosts)
     for cluster in nested:
         guest_nodes = _nodes_with_programs(cluster)
         targets.update(hosts.node_name(vm.owner) for vm in hosts.groups if vm.name in guest_nodes)
-    kills = [attack for attack in attacks if attack.kind == "kill" and attack.target in targets]
-    return [AttackRound((kill,), pause=2.0, brief=False, aim=None) for kill in kills]
+    return targets
 
 
 def _nodes_with_programs(cluster: ClusterView) -> set[str]:

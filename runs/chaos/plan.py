@@ -19,11 +19,20 @@ from model.values import replace
 from runs.recording.conditions import has_migration_network
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
-from runs.verdict.records import DesignAssessed, FaultsChosen, FaultsPlanned
+from runs.verdict.records import HOSTS, DesignAssessed, FaultsChosen, FaultsPlanned
 
 from . import thresholds
 from .attacker import Attacker
-from .attacks import Attack, AttackRound, draw_rounds, hardest_host, opening_round, program_rounds, select
+from .attacks import (
+    Attack,
+    AttackRound,
+    draw_rounds,
+    hardest_host,
+    hosts_with_programs,
+    kill_round,
+    opening_round,
+    select,
+)
 from .design import AssessedDesign, AssessedFailure
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
 from .lab import ApplicationUnderTest, ChaosCluster
@@ -129,8 +138,7 @@ async def play(
                 recorder.error(error.text)
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
-        killed = hardest_host(design.hosts, hosts) if design.hosts else ""
-        kills = program_rounds([attack for attack in attacks if attack.target != killed], start)
+        kills = [kill_round(possible, host) for host in _hosts_to_crash(design, start, recorder)]
         await attacker.run_singly(kills, fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
@@ -168,6 +176,15 @@ def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Reco
     for note in design.notes:
         recorder.note(note)
     return failures
+
+
+def _hosts_to_crash(design: AssessedDesign, clusters: Sequence[ClusterView], recorder: Recorder) -> list[str]:
+    """Return the hosts to kill after the opening, since no assessment knows if the user's programs survive a crash."""
+    hosts = hosts_with_programs(clusters)
+    for host in sorted(hosts.difference(design.hosts)):
+        recorder.note(f"the programs of roles on {host} were not crashed, because the lab need not survive its loss")
+    killed = hardest_host(design.hosts, clusters[HOSTS]) if design.hosts else ""
+    return [host for host in design.hosts if host in hosts and host != killed]
 
 
 def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:

@@ -107,6 +107,15 @@ def possible_move(cluster: ClusterView, kind: MoveKind) -> MoveKind:
     return MoveKind.QUICK if kind is MoveKind.LIVE and not migrates_live else kind
 
 
+def _queue_ms(groups: Sequence[Role], concurrent_starts: int) -> int:
+    """Return how long a group may wait for its turn on a host that starts all these groups."""
+    slowest_first = sorted(map(_start_ms, groups), reverse=True)
+    earlier_rounds = (len(groups) - 1) // concurrent_starts
+    # A few slow groups cannot hold up the others while they leave one place free.
+    in_last_place = slowest_first[concurrent_starts - 1 :]
+    return min(sum(slowest_first[:earlier_rounds]), sum(in_last_place))
+
+
 def _start_ms(role: Role) -> int:
     """Return how long a group may take to come online, before the time scale. Only a script can delay a role."""
     scripts = [resource for resource in role.resources if resource.type == SCRIPT]
@@ -125,7 +134,7 @@ class GroupConditions:
         self._cluster = cluster
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
-        self._longest_start_ms = max(map(_start_ms, cluster.definition.groups), default=0)
+        self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
         volumes = () if cluster.best is None else cluster.best.volumes
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
@@ -160,9 +169,7 @@ class GroupConditions:
 
     def _start_us(self, role: Role) -> int:
         """Return how long a group may take to start: its boot, and its wait for those that a host starts first."""
-        groups = self._cluster.definition.groups
-        earlier_rounds = (len(groups) - 1) // self._properties.concurrent_starts
-        return self._timing.of_ms(earlier_rounds * self._longest_start_ms + _start_ms(role))
+        return self._timing.of_ms(self._queue_ms + _start_ms(role))
 
     def _why_stranded(self, group: GroupView) -> str:
         if not group.clustered:

@@ -7,6 +7,7 @@ the program has passed a health check some time later.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -71,15 +72,20 @@ class ProgramRecord:
 
 
 class ProgramRecords:
-    """The records of all resources, from the facts of their hosts."""
+    """The records of all resources, from the facts of their hosts.
 
-    def __init__(self, began_s: float) -> None:
+    `client_of` takes a cluster's number and a group's present name. A record stays with the client through a rename.
+    """
+
+    def __init__(self, began_s: float, client_of: Callable[[int, str], str]) -> None:
         self._began_s = began_s
+        self._client_of = client_of
         self._records: dict[tuple[int, str, str], ProgramRecord] = {}
 
     def of(self, cluster: int, group: str, resource: str) -> ProgramRecord:
         """Return the record of a resource in the cluster with this number."""
-        return self._records.setdefault((cluster, group, resource), ProgramRecord(group, resource, self._began_s))
+        client = self._client_of(cluster, group)
+        return self._records.setdefault((cluster, client, resource), ProgramRecord(client, resource, self._began_s))
 
     def feed(self, record: HistoryRecord) -> None:
         """Process the next record of the history."""

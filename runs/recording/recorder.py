@@ -90,7 +90,7 @@ class Recorder(ABC):
         self.stated_ends_s: dict[int, float] = {}  # when each fault that has a duration ends, by its number
         self._options = options
         self._progress = progress
-        self._programs = ProgramRecords(clock.now_s())
+        self._programs = ProgramRecords(clock.now_s(), self._client_of)
         self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
@@ -288,6 +288,10 @@ class Recorder(ABC):
     def group(self, name: str) -> FollowedGroup | None:
         """Return the VM or role with this name, if it has a client."""
         return next(filter(None, (cluster.clients.named(name) for cluster in self.clusters)), None)
+
+    def _client_of(self, cluster: int, name: str) -> str:
+        group = self.clusters[cluster].clients.named(name)
+        return name if group is None else group.client
 
     # Waits
 

@@ -384,6 +384,8 @@ def check_served(timeline: RunTimeline) -> CheckResult:
 
 def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResult:
     """Pass if the user's programs have passed a health check some time after they started."""
+    if not checked.problems and timeline.last_change_s > checked.at_s:
+        return CheckResult(PROGRAMS_LAST, NOT_CHECKED, "the run ended before they were checked after its last fault")
     if not checked.problems:
         return CheckResult(PROGRAMS_LAST, PASSED, listed(checked.lasted))
     faults = timeline.root_faults()

@@ -93,7 +93,7 @@ class RunTimeline:
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
         self.recoveries: list[rec.RecoveryEnded] = []
         self.program_check: rec.ProgramsChecked | None = None
-        """The latest one. None follows one that has found problems."""
+        """The latest check of the roles' programs. The first that finds a problem is also the last."""
         self.stalls: list[Gap] = []
         self.busy: list[Gap] = []
         self.commands: dict[str, rec.CommandEnded] = {}

@@ -30,7 +30,7 @@ from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines, note_lines
 from sim.scenario import chaos as sim_chaos
 from sim.scenario.chaos import run_chaos
-from tests.analysis.assess.designs import DISK, SHARE, design
+from tests.analysis.assess.designs import DISK, SHARE, design, design_text
 from tests.repo.tree import ROOT
 
 
@@ -310,3 +310,35 @@ def test_crash_of_a_guest_node_accounts_for_the_outage_of_its_role() -> None:
     verdict = simulated_chaos(example("guest-cluster"), replace(SHORT, kinds=("break-vm",), targets=("APP-1",)))
     assert verdict.timeline.clients["Orders"].all_gaps
     assert verdict.problems == []
+
+
+def with_role_on_h3(lab_text: str, resource: str) -> Lab:
+    """Return a design whose second volume has become the disk of a role with one resource."""
+    role = f'group = [{{ name = "Shop", lun = 3, owner = "H3", resource = [{{ name = "Program", {resource} }}] }}]'
+    return parse("role", role + "\n" + lab_text.replace(', { name = "CSV2", lun = 3 }', "")).lab
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("accepted", "is_killed"), [(("drain H3",), True), (("drain H3", "host H3"), False)])
+def test_program_is_crashed_unless_the_loss_of_its_host_is_accepted(accepted: tuple[str, ...], is_killed: bool) -> None:
+    program = 'type = "Generic Application", properties = { command_line = "true" }'
+    stuck_vm = 'owner = "H3"' if is_killed else 'owner = "H3", possible_owners = ["H3"]'
+    lab = with_role_on_h3(
+        design_text(["", "", 'processor_vendor = "amd"'], [ON_H1, ON_H1, stuck_vm], DISK, TWO_PATHS), program
+    )
+    timeline = simulated_chaos(replace(lab, accepted_failures=accepted), replace(SHORT, seconds=0.001)).timeline
+    assert ("kill H3" in [fault.began.text for fault in timeline.faults.values()]) is is_killed
+    assert any("on H3 were not crashed" in note for note in timeline.notes) is not is_killed
+
+
+@pytest.mark.search
+def test_slow_script_does_not_add_to_the_time_that_vms_may_take() -> None:
+    allowed_s = []
+    for timeout_ms in (1000, 600000):
+        script = f'type = "Generic Script", pending_timeout_ms = {timeout_ms}, properties = {{ script_file = "a.py" }}'
+        lab = with_role_on_h3(
+            design_text(["", "", ""], [ON_H1] * 4, DISK, TWO_PATHS, "[properties]\nconcurrent_starts = 2"), script
+        )
+        timeline = simulated_chaos(lab, replace(SHORT, seconds=0.001, kinds=("move",), targets=("V1",))).timeline
+        allowed_s.append(timeline.clusters[HOSTS].conditions["V1"].allowed_s)
+    assert allowed_s[1] - allowed_s[0] < 10

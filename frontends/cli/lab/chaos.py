@@ -91,7 +91,8 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     "--max-recovery",
     "max_recovery_s",
     type=TIME,
-    help="Fail if the lab is not healthy this long after a repair. Default: 60s; more for slower timers and guests.",
+    help="Fail if the lab is not healthy this long after a repair, or if a role's program fails for this long. "
+    "Default: 60s; more for slower timers and guests.",
 )
 @click.option(
     "--interval-ms",

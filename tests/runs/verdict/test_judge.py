@@ -13,7 +13,7 @@ from model.scenario.faults import FaultImpact
 from model.values import replace
 from orchestrator.chaos.html_report import render
 from runs.verdict import records as rec
-from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, PROGRAMS_LAST, SERVED
 from runs.verdict.check import INCONCLUSIVE, PASSED
 from runs.verdict.conduct import REPLAYED, TESTED
 from runs.verdict.design import MAINTENANCE
@@ -508,3 +508,13 @@ def test_gap_in_which_the_clients_did_not_run_is_not_called_an_outage() -> None:
     run.serve()
     (problem,) = judge(run.end()).problems
     assert (problem.outcome.value, problem.text.startswith("D1 may have been down")) == ("inconclusive", True)
+
+
+@pytest.mark.parametrize(("later_failovers", "outcome"), [(0, "passed"), (1, "not checked")])
+def test_check_of_programs_does_not_pass_for_a_later_fault(later_failovers: int, outcome: str) -> None:
+    run = after_a_failover(ATTACK)
+    run.add(rec.ProgramsChecked(("'Program' of D1",)))
+    for _ in range(later_failovers):
+        run.fail_over()
+    outcomes = {check.name: check.outcome.value for check in judge(run.end()).checks}
+    assert outcomes[PROGRAMS_LAST] == outcome
