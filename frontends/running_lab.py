@@ -137,6 +137,8 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
         return replace(
             design, unknown=f"the witness share is on {definition.share_server}, which the lab no longer has"
         )
+    if described is not None and described.is_invalid:  # a typo must not hide the edits next to it
+        return replace(design, unknown=design.unknown or described.unread)
     unread = "the lab's record cannot be read" if described is None else described.unread
     if unread:
         return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {unread}"))

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
+from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.wording import listed
 from model.lab.lab import Lab
@@ -59,19 +60,48 @@ def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> 
         yield LabForm(edited, difference="with the edits of the lab file that `hvc up` has not applied")
 
 
-def _with_stopped_groups(form: LabForm) -> LabForm:
-    """Return a form in which the groups run that are offline, although they start with their cluster."""
-    starts = {}
-    stopped = []
+def why_programs_are_untried(running: LabForm, described: Lab, edited: Lab | None = None) -> str:
+    """Return why a run cannot crash a program that a role of the design has, or "". Takes what `other_forms` takes."""
+    for role, resource in _programs(running.lab):
+        if role in _stops(running).values():
+            return f"{role} is offline, so the run cannot show that {resource.name!r} survives a crash"
+    applied = [resource for _, resource in _programs(described)]
+    for role, resource in _programs(edited or described):
+        if not any(map(resource.runs_like, applied)):
+            return (
+                f"`hvc up` has not applied {resource.name!r} of {role}, so the run cannot show that it survives a crash"
+            )
+    return ""
+
+
+def _programs(lab: Lab) -> Iterator[tuple[str, ResourceDefinition]]:
+    """Yield the resources that run a program of the user's, each with the name of its role."""
+    for cluster in (lab, *lab.nested):
+        for role in cluster.roles:
+            yield from ((role.name, resource) for resource in role.resources if resource.runs_program)
+
+
+def _stops(form: LabForm) -> dict[Action, str]:
+    """Return the requests that have stopped a group that starts with its cluster, and the name of each group."""
+    stops: dict[Action, str] = {}
     for cluster in (form.lab, *form.lab.nested):
         if (start := form.starts.get(cluster.name)) is None:
             continue
-        automatic = [group.name for group in cluster.groups if group.policy.priority is not Priority.NO_AUTO_START]
-        stops: dict[Action, str] = {Submit(op.Offline(name, "group")): name for name in automatic}
-        stopped += [stops[request] for request in start.requests if request in stops]
+        for group in cluster.groups:
+            request = Submit(op.Offline(group.name, "group"))
+            if request in start.requests and group.policy.priority is not Priority.NO_AUTO_START:
+                stops[request] = group.name
+    return stops
+
+
+def _with_stopped_groups(form: LabForm) -> LabForm:
+    """Return a form in which the groups run that are offline, although they start with their cluster."""
+    stops = _stops(form)
+    starts = {}
+    for name, start in form.starts.items():
         kept = tuple(request for request in start.requests if request not in stops)
-        starts[cluster.name] = replace(start, requests=kept)
-    return LabForm(form.lab, starts, f"with {listed(stopped)} running again" if stopped else "")
+        starts[name] = replace(start, requests=kept)
+    return LabForm(form.lab, starts, f"with {listed(list(stops.values()))} running again" if stops else "")
 
 
 def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:

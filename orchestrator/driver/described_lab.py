@@ -32,11 +32,13 @@ class DescribedLab:
         applied: The lab that the last `hvc up` has read.
         edited: The lab that the file has now, if that differs.
         unread: Why the present file was not read, as a clause, or "".
+        is_invalid: The file is there, but it describes no lab.
     """
 
     applied: Lab
     edited: Lab | None = None
     unread: str = ""
+    is_invalid: bool = False
 
 
 def described_lab(driver: Driver) -> DescribedLab | None:
@@ -67,7 +69,7 @@ def _read(folder: Path) -> DescribedLab:
     try:
         present = lab_file.load(Path(owner.path))
     except (OSError, lab_file.LabInvalid):
-        return DescribedLab(earlier, unread=f"{owner} is invalid or unreadable (see `hvc check`)")
+        return DescribedLab(earlier, unread=f"{owner} is invalid or unreadable (see `hvc check`)", is_invalid=True)
     if present.name != earlier.name:
         return DescribedLab(earlier, unread=f"{owner} now describes another lab, {present.name}")
     edits = edits_between(LabVersion(earlier, {}), LabVersion(present, {}))

@@ -138,8 +138,8 @@ async def play(
                 recorder.error(error.text)
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
-        kills = [kill_round(possible, host) for host in _hosts_to_crash(design, start, recorder)]
-        await attacker.run_singly(kills, fails_back=fails_back)
+        crashed = _hosts_to_crash(design, plan.select(possible, risky=False), start, recorder)
+        await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
         if plan.judged_criteria().require_failover:
@@ -178,13 +178,17 @@ def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Reco
     return failures
 
 
-def _hosts_to_crash(design: AssessedDesign, clusters: Sequence[ClusterView], recorder: Recorder) -> list[str]:
+def _hosts_to_crash(
+    design: AssessedDesign, survivable: Sequence[Attack], clusters: Sequence[ClusterView], recorder: Recorder
+) -> list[str]:
     """Return the hosts to kill after the opening, since no assessment knows if the user's programs survive a crash."""
     hosts = hosts_with_programs(clusters)
-    for host in sorted(hosts.difference(design.hosts)):
+    # The design leaves out the hosts whose VMs do not fail over, such as those with only a guest node.
+    may_fail = {attack.target for attack in survivable if attack.kind == "kill"}.union(design.hosts)
+    for host in sorted(hosts - may_fail):
         recorder.note(f"the programs of roles on {host} were not crashed, because the lab need not survive its loss")
     killed = hardest_host(design.hosts, clusters[HOSTS]) if design.hosts else ""
-    return [host for host in design.hosts if host in hosts and host != killed]
+    return sorted((hosts & may_fail) - {killed})
 
 
 def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:

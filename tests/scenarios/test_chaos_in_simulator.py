@@ -7,6 +7,7 @@ import pytest
 from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design, simulated_chaos
 from analysis.assess.lab_forms import LabForm
+from analysis.assess.start_state import StartState
 from model import operations as op
 from model.errors import Failure
 from model.formats.wording import format_seconds
@@ -342,3 +343,16 @@ def test_slow_script_does_not_add_to_the_time_that_vms_may_take() -> None:
         timeline = simulated_chaos(lab, replace(SHORT, seconds=0.001, kinds=("move",), targets=("V1",))).timeline
         allowed_s.append(timeline.clusters[HOSTS].conditions["V1"].allowed_s)
     assert allowed_s[1] - allowed_s[0] < 10
+
+
+@pytest.mark.search
+def test_program_that_is_offline_or_not_applied_leaves_the_design_unknown() -> None:
+    def lab_with(command: str) -> Lab:
+        program = f'type = "Generic Application", properties = {{ command_line = "{command}" }}'
+        return with_role_on_h3(design_text(["", "", ""], [ON_H1], DISK, TWO_PATHS), program)
+
+    lab = lab_with("serve")
+    stopped = {lab.name: StartState((Submit(op.Offline("Shop", "group")),), "H1")}
+    assert assessed_design(LabForm(lab), lab, lab_with("serve")).unknown == ""
+    assert assessed_design(LabForm(lab, stopped)).unknown.startswith("Shop is offline")
+    assert "has not applied 'Program' of Shop" in assessed_design(LabForm(lab), lab, lab_with("serve -v")).unknown

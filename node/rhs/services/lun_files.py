@@ -7,6 +7,7 @@ once `sync` returns; until then they may reach the LUN in any order.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, Protocol
 
@@ -18,6 +19,8 @@ FIRST_BLOCK: Final = 64
 """The first data block, as on a VM's disk. Block 0 is the header, and the blocks in between are unused."""
 LOG_SIZE_STEP: Final = 1 << 18
 """The log's recorded size is rounded up to a multiple of this many bytes. SQLite finds the real end by checksum."""
+READ_AHEAD_BLOCKS: Final = 1024
+MAX_CACHED_READS: Final = 16
 
 
 class BlockDevice(Protocol):
@@ -32,6 +35,41 @@ class BlockDevice(Protocol):
 
 class ForeignData(OSError):
     """The LUN contains data that is not a role's database."""
+
+
+class _ReadAhead:
+    """A cache for the log. After a crash SQLite reads that page by page, which would be one round trip each."""
+
+    def __init__(self, disk: BlockDevice) -> None:
+        self.blocks = disk.blocks
+        self._disk = disk
+        self._chunks: dict[int, bytearray] = {}  # by their first block, the oldest first
+
+    def read(self, lba: int, blocks: int) -> bytes:
+        return b"".join(self._chunk(first)[in_chunk] for first, in_chunk, _ in _overlaps(lba, blocks))
+
+    def write(self, lba: int, data: bytes | bytearray) -> None:
+        self._disk.write(lba, data)
+        for first, in_chunk, in_data in _overlaps(lba, len(data) // BLOCK_BYTES):
+            if first in self._chunks:
+                self._chunks[first][in_chunk] = data[in_data]
+
+    def _chunk(self, first: int) -> bytearray:
+        if first not in self._chunks:
+            if len(self._chunks) == MAX_CACHED_READS:
+                del self._chunks[next(iter(self._chunks))]
+            self._chunks[first] = bytearray(self._disk.read(first, min(READ_AHEAD_BLOCKS, self.blocks - first)))
+        return self._chunks[first]
+
+
+def _overlaps(lba: int, blocks: int) -> Iterator[tuple[int, slice, slice]]:
+    """Yield the first block of each chunk that these blocks overlap, and the shared bytes as a slice of each."""
+    for first in range(lba - lba % READ_AHEAD_BLOCKS, lba + blocks, READ_AHEAD_BLOCKS):
+        low = max(lba, first)
+        high = min(lba + blocks, first + READ_AHEAD_BLOCKS)
+        in_chunk = slice((low - first) * BLOCK_BYTES, (high - first) * BLOCK_BYTES)
+        in_blocks = slice((low - lba) * BLOCK_BYTES, (high - lba) * BLOCK_BYTES)
+        yield first, in_chunk, in_blocks
 
 
 class LunFiles:
@@ -49,7 +87,7 @@ class LunFiles:
         self._recorded = tuple(sizes)
         quarter = (disk.blocks - FIRST_BLOCK) // 4
         self.database = ExtentFile(self, disk, FIRST_BLOCK, 3 * quarter, sizes[0], 1)
-        self.log = ExtentFile(self, disk, FIRST_BLOCK + 3 * quarter, quarter, sizes[1], LOG_SIZE_STEP)
+        self.log = ExtentFile(self, _ReadAhead(disk), FIRST_BLOCK + 3 * quarter, quarter, sizes[1], LOG_SIZE_STEP)
 
     def record_sizes(self) -> None:
         """Write the file sizes to the header if they changed."""

@@ -23,6 +23,8 @@ _NAMES: Final = itertools.count(1)
 CACHE_KIB: Final = 16_384
 PAGE: Final = 4_096
 """SQLite's default page size in bytes."""
+MAX_LOG_PAGES: Final = 1_000
+"""The length of the log at which it is copied to the database. After a crash, the next owner must read all of it."""
 MAX_RESULT_BYTES: Final = 32 << 20
 """The maximum size in bytes of a value, row or result set, which are held in memory. SQLite's default is 1 GB."""
 ROW_OVERHEAD: Final = 128
@@ -129,7 +131,7 @@ class SqliteStore:
             for pragma in (
                 "locking_mode=exclusive", *first, "journal_mode=wal", "synchronous=full", "temp_store=memory",
                 f"cache_size=-{CACHE_KIB}", "foreign_keys=on",
-                f"wal_autocheckpoint={files.log.capacity // (2 * PAGE)}",
+                f"wal_autocheckpoint={min(MAX_LOG_PAGES, files.log.capacity // (2 * PAGE))}",
                 f"max_page_count={files.database.capacity // PAGE}",  # otherwise the log could outgrow the database
             ):  # fmt: skip
                 self._connection.execute(f"pragma {pragma}").fetchall()

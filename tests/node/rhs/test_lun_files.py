@@ -20,11 +20,13 @@ class Medium:
     """An in-memory block device that records its writes in order."""
 
     def __init__(self, data: bytes | bytearray = bytes(BLOCKS * BLOCK_BYTES)) -> None:
-        self.blocks = BLOCKS
+        self.blocks = len(data) // BLOCK_BYTES
+        self.reads = 0
         self.data = bytearray(data)
         self.written: list[tuple[int, bytes]] = []
 
     def read(self, lba: int, blocks: int) -> bytes:
+        self.reads += 1
         return bytes(self.data[lba * BLOCK_BYTES : (lba + blocks) * BLOCK_BYTES])
 
     def write(self, lba: int, data: bytes | bytearray) -> None:
@@ -63,6 +65,18 @@ def test_commits_survive_power_failure_at_any_write() -> None:
         committed = max(0, sum(commit <= cut for commit in commits) - 1)
         found = numbers(torn)
         assert found in (list(range(1, committed + 1)), list(range(1, committed + 2)))
+
+
+def test_start_after_a_crash_takes_few_reads_however_much_was_written() -> None:
+    """Each read is a round trip to the array, and a failover waits for all of them."""
+    medium = Medium(bytes(128 << 20))
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    for number in range(3_900):
+        store.execute("insert into word values (?, 'text')", (number,))
+    medium.reads = 0
+    SqliteStore(LunFiles(medium), SCHEMA)
+    assert medium.reads < 20
+    assert numbers(medium) == list(range(3_900))
 
 
 def test_full_disk_refuses_writes_and_recovers_after_delete() -> None:

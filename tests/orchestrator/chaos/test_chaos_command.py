@@ -286,9 +286,7 @@ def test_run_notices_a_withdrawn_acceptance_and_an_invalid_lab_file(tmp_path: Pa
     finally:
         hvc("down", "--purge")
     assert (withdrawn.returncode, "survive path A" in withdrawn.stdout) == (Exit.INCONCLUSIVE, True), withdrawn.stdout
-    assert (invalid.returncode, "only the running lab was assessed" in invalid.stdout) == (Exit.OK, True), (
-        invalid.stdout
-    )
+    assert (invalid.returncode, "is invalid" in invalid.stdout) == (Exit.INCONCLUSIVE, True), invalid.stdout
 
 
 @pytest.mark.parametrize("kind", ["drain", "move"])
