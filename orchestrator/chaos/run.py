@@ -147,8 +147,26 @@ class ChaosRun:
                 recovery_s=run.recovery_s,
                 application=run.application,
             )
+            end = await _healthy_end(clusters, recorder) if options.covers_design and has_recovered else []
             verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=not has_recovered)
+            if end and not verdict.problems:  # only now, because an assessment would delay the clients
+                await self._assess_again(end, recorder)
+                verdict = await recorder.verdict()
         return _result(run, verdict, start, schedule)
+
+    async def _assess_again(self, end: Sequence[Snapshot], recorder: RunRecorder) -> None:
+        """Record an error if the lab has a weakness at the end, as it may after a change by another operator."""
+        try:
+            with waiting_for("the lab to be assessed again"):
+                design = await asyncio.to_thread(self._assess, self._driver, end)
+        except Failure as error:
+            recorder.error(f"the lab could not be assessed at the end: {error.text}")
+            return
+        if design.weaknesses:
+            names = listed([failure.name for failure in design.weaknesses])
+            recorder.error(f"the lab has changed during the run, and is no longer known to survive {names}")
+        elif design.unknown:
+            recorder.error(f"the lab has changed during the run: {design.unknown}")
 
     async def _watch(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
         options = self._options
@@ -192,6 +210,17 @@ async def all_attacks(
         *possible_attacks(start),
         *guest_attacks(start[0].definition, members, knows_leader=knows_leader, can_kill=can_kill),
     ]
+
+
+async def _healthy_end(clusters: Sequence[ClusterUnderTest], recorder: RunRecorder) -> list[Snapshot]:
+    """Return a snapshot of each cluster after the last fault, or none if the run has an error."""
+    if recorder.timeline.errors or recorder.timeline.failing_programs:
+        return []
+    try:
+        return await until_healthy(clusters)
+    except Failure as error:
+        recorder.error(f"the lab could not be assessed at the end: {error.text}")
+        return []
 
 
 def _is_settled(snapshot: Snapshot) -> bool:

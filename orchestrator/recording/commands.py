@@ -8,8 +8,11 @@ import os
 import re
 import signal
 import subprocess
+import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+import uuid
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from pathlib import Path
 from typing import Final
 
 from model.values import replace
@@ -26,32 +29,38 @@ exec 3<&0 </dev/null
 exec /bin/sh -c "$1" 3<&-
 """
 """Runs $1, and kills the process group when standard input ends. A parent-death signal would reach only the shell."""
-_WAIT_FOR_RESULT: Final = "trap '[ $? = 143 ] && exit 143; trap - TERM' TERM; "
+_STOP_FILE: Final = "HVC_STOP_FILE"
+"""The variable with the path of a file that exists once the run has asked the command to stop."""
+_WAIT_FOR_RESULT: Final = f"""trap '[ $? != 143 ] && [ -e "${_STOP_FILE}" ] || exit 143; trap - TERM' TERM; """
 """Precedes a command, so that its shell does not die of SIGTERM before a program that handles the signal has exited.
 
 If the signal has ended that program (status 143), the shell ends too. If not, it runs the rest of the command line
-until the next SIGTERM. So the status is that of the whole command line, or it says that SIGTERM has ended it.
+until the next SIGTERM. So the status is that of the whole command line, or it says that SIGTERM has ended it. A SIGTERM
+that the run has not sent, as from `check || kill $$`, always ends the shell.
 """
 
 
-def address_variables(endpoints: Mapping[str, str], note: Callable[[str], None]) -> dict[str, str]:
+def address_variables(endpoints: Iterable[tuple[str, str]], note: Callable[[str], None]) -> dict[str, str]:
     """Return an environment variable for each endpoint, such as HVC_ADDRESS_WEB_1 for "Web-1", unless two share it."""
-    names: dict[str, list[str]] = {}
-    for name in endpoints:
-        names.setdefault("HVC_ADDRESS_" + re.sub("[^A-Z0-9]", "_", name.upper()), []).append(name)
+    addresses: dict[str, list[str]] = {}
+    for name, address in endpoints:
+        addresses.setdefault("HVC_ADDRESS_" + re.sub("[^A-Z0-9]", "_", name.upper()), []).append(address)
     variables = {}
-    for variable, sharing in names.items():
+    for variable, sharing in addresses.items():
         if len(sharing) == 1:
-            variables[variable] = endpoints[sharing[0]]
+            variables[variable] = sharing[0]
         else:
-            note(f"{variable} was not set, because it could mean {' or '.join(sharing)}; use `hvc status --json`")
+            note(f"{variable} was not set, because {len(sharing)} VMs or roles have that name; use `hvc status --json`")
     return variables
 
 
 class UserCommand:
     """A shell command in its own process group. Its output goes to `progress`."""
 
-    def __init__(self, option: str, process: asyncio.subprocess.Process, progress: Callable[[str], None]) -> None:
+    def __init__(
+        self, option: str, process: asyncio.subprocess.Process, stop_file: Path, progress: Callable[[str], None]
+    ) -> None:
+        self._stop_file = stop_file
         self._option = option
         self._process = process
         self._progress = progress
@@ -85,6 +94,7 @@ class UserCommand:
     async def stop(self) -> CommandEnded:
         """Send SIGTERM, and return how the command has ended."""
         was_running = not self.has_exited
+        self._stop_file.touch()
         self._signal(signal.SIGTERM)
         if not await self.until_exit(STOP_S):  # a loop has started its program again
             self._signal(signal.SIGTERM)
@@ -125,20 +135,22 @@ async def started(
     option: str, command: str, variables: Mapping[str, str], progress: Callable[[str], None]
 ) -> AsyncIterator[UserCommand]:
     """Run `command` in a shell, with `variables` added to its environment, until the block ends at the latest."""
+    stop_file = Path(tempfile.gettempdir(), f"hvc-stop-{uuid.uuid4().hex}")
     read_end, write_end = os.pipe()  # the kernel closes the write end even if this process gets SIGKILL
     with os.fdopen(read_end, "rb") as lifeline, os.fdopen(write_end, "wb"):
         process = await asyncio.create_subprocess_exec(
             *("/bin/sh", "-c", _TIED_SHELL, "sh"),
             _WAIT_FOR_RESULT + command,
-            env={**os.environ, **variables},
+            env={**os.environ, **variables, _STOP_FILE: str(stop_file)},
             stdin=lifeline,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,  # Ctrl-C must not reach it, and its children must end with it
         )
-        running = UserCommand(option, process, progress)
+        running = UserCommand(option, process, stop_file, progress)
         try:
             yield running
         finally:
+            stop_file.unlink(missing_ok=True)
             if not running.has_exited:
                 await running.kill()

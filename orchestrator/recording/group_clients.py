@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
 from aiohttp import ClientSession
@@ -140,17 +140,15 @@ class GroupClients(FollowedGroups):
         assert self._snapshot is not None, "clients start with a snapshot"
         return self._snapshot.why_unserved(self.groups[key].role.name)
 
-    def endpoints(self) -> dict[str, str]:
-        """Return HOST:PORT by the name of each VM and role, or by "NAME:PORT" for guests and floating addresses."""
-        found = {}
+    def endpoints(self) -> Iterator[tuple[str, str]]:
+        """Yield the name and HOST:PORT of each VM and role. Guests and floating addresses are named "NAME:PORT"."""
         addresses = self.addresses.for_commands()
         for group in self.groups.values():
             address = addresses.of(group.role.name)
             if address is not None and not group.role.vm.is_real:
-                found[group.client] = address
+                yield group.first_name, address
             for port, outside in addresses.ports_of(group.role.name).items():
-                found[f"{group.client}:{port}"] = outside
+                yield f"{group.first_name}:{port}", outside
         for floating in addresses.floating:
             for port, outside in addresses.ports_of(floating.address).items():
-                found[f"{floating.name}:{port}"] = outside
-        return found
+                yield f"{floating.name}:{port}", outside

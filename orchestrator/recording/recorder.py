@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -170,12 +170,10 @@ class RunRecorder(Recorder):
         groups = [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
         return [group.role.name for group in groups if self.probe.writes_left(group.client) > CLIENTS * LATE]
 
-    def endpoints(self) -> dict[str, str]:
-        """Return the `GroupClients.endpoints` of all clusters."""
-        found: dict[str, str] = {}
+    def endpoints(self) -> Iterator[tuple[str, str]]:
+        """Yield the `GroupClients.endpoints` of all clusters."""
         for cluster in self.clusters:
-            found |= cluster.clients.endpoints()
-        return found
+            yield from cluster.clients.endpoints()
 
     async def explain(self, client: str) -> None:
         """Record `hvc why` for a client's group, unless that was done earlier, when the cause was fresh."""

@@ -272,6 +272,17 @@ def test_run_does_not_pass_while_the_lab_file_has_an_edit_with_a_weakness(tmp_pa
     assert (done.returncode, "not known to survive path A" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
 
 
+def test_weakness_that_is_added_during_the_run_makes_it_inconclusive(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "lab.toml").write_text(patient((ROOT / "examples/labs/two-nodes.toml").read_text()))
+    try:
+        assert hvc("up").returncode == Exit.OK
+        done = hvc("chaos", *ONE_ROUND, "--verify=sed -i.old 's/paths = 2/paths = 1/' lab.toml")
+    finally:
+        hvc("down", "--purge")
+    assert (done.returncode, "changed during the run" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
+
+
 def test_run_notices_a_withdrawn_acceptance_and_an_invalid_lab_file(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     text = patient((ROOT / "examples/labs/two-nodes.toml").read_text()).replace("paths = 2", "paths = 1")

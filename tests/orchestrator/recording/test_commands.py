@@ -22,8 +22,9 @@ PROGRAM = shlex.join([sys.executable, "-c", SOURCE])
 
 def test_variable_that_two_vms_would_share_is_left_out_with_a_note() -> None:
     notes: list[str] = []
-    variables = address_variables({"web-1": "a", "web_1": "b", "App:80": "c"}, notes.append)
-    assert (variables, len(notes)) == ({"HVC_ADDRESS_APP_80": "c"}, 1)
+    endpoints = [("web-1", "a"), ("web_1", "b"), ("App:80", "c"), ("Orders", "d"), ("Orders", "e")]
+    variables = address_variables(endpoints, notes.append)
+    assert (variables, len(notes)) == ({"HVC_ADDRESS_APP_80": "c"}, 2)
 
 
 @pytest.mark.parametrize(
@@ -51,3 +52,8 @@ async def test_stopped_workload_has_the_status_of_its_whole_command_or_none(comm
         assert ended.ending is CommandEnding.TERMINATED
     else:
         assert (ended.ending, ended.status) == (CommandEnding.STOPPED, status)
+
+
+async def test_command_that_ends_itself_with_sigterm_has_not_succeeded() -> None:
+    async with started("verify", "false || kill $$; true", {}, lambda _: None) as verify:
+        assert (await verify.wait(TIMEOUT_S)).status == 143
