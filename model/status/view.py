@@ -206,8 +206,9 @@ class RunView(Value):
     """A group that is active on this node.
 
     Attributes:
-        checked_us: For each resource of a role that is not Offline, how long it had been online when it last passed
-            a thorough health check. That is 0 before the first one, and while a check is overdue.
+        checked_us: For each resource of a role that should be online, how long it had been online when it last passed
+            a thorough health check. That is 0 before the first one, and while a check is overdue. It is empty until the
+            role has its disk.
     """
 
     group: str

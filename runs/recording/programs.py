@@ -61,7 +61,9 @@ class ProgramRecord:
         return self.failed_s >= min(since_s, self.started_s)
 
     def has_lasted(self, run: RunView) -> bool:
-        """Return True if it has passed a health check long enough after its start, or if it is Offline."""
+        """Return True if it has passed a health check long enough after its start, or was taken offline."""
+        if not run.checked_us:  # the role is between two starts
+            return False
         checked_us = dict(run.checked_us).get(self.name)
         trial_s = min(max(MIN_TRIAL_S, 2 * self.longest_life_s), MAX_TRIAL_S)
         return checked_us is None or checked_us >= trial_s * US_PER_S

@@ -139,7 +139,7 @@ class ResourceControl:
         for held in self._held.values():
             interval_us = self._timing.of_ms(held.definition.policy.is_alive_poll_interval_ms)
             may_hang = held.call is not None and now - held.since > interval_us
-            if held.state is not ResourceState.OFFLINE:
+            if held.wanted:
                 uptimes.append((held.name, 0 if may_hang else held.checked_us))
         return tuple(uptimes)
 

@@ -16,6 +16,7 @@ from model.cluster.properties import Timing, defaults
 from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.vocabulary import NO_NODE, US_PER_S, FencingToken, GroupState, Instant, LunId, NodeId, ResourceState
 from model.history.facts import FactKind
+from model.status.view import RunView
 from model.values import replace
 from node.core.database.records import Group, fresh
 from node.core.interface.commands import FailNow, ReportGroup, SetResourceDesired
@@ -25,6 +26,7 @@ from node.core.interface.outbox import Outbox
 from node.core.migration.offline import Ending
 from node.core.owner.group_run import Run
 from node.core.owner.workloads import Workloads
+from runs.recording.programs import ProgramRecord
 
 DISK = disk_name(LunId(2))
 
@@ -337,6 +339,18 @@ def test_stale_report_is_ignored() -> None:
     assert group.is_new_report(newer)
     assert group.reported(newer).resources[0].state is ResourceState.FAILED
     assert group.reported(newer).revision == 6
+
+
+def test_program_that_waits_for_its_start_has_not_lasted() -> None:
+    script = (("script_file", "s.py"),)
+    first = ResourceDefinition("First", "Generic Script", script)
+    bench = Bench(role(first, ResourceDefinition("S", "Generic Script", script, depends="[First]")))
+    run = bench.run
+    waiting = RunView(run.group, run.fencing_token, checked_us=bench.work.checked_uptimes(bench.now, run))
+    program = ProgramRecord("Role", "S", 0.0)
+    assert not program.has_lasted(waiting)
+    assert not program.has_lasted(replace(waiting, checked_us=())), "the role has no disk yet"
+    assert program.has_lasted(replace(waiting, checked_us=(("First", 0),))), "an operator has stopped it"
 
 
 def test_checked_uptime_of_a_script_needs_a_completed_is_alive() -> None:
