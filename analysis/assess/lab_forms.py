@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, Role
@@ -62,9 +63,10 @@ def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> 
 
 def why_programs_are_untried(running: LabForm, described: Lab, edited: Lab | None = None) -> str:
     """Return why a run cannot crash a program that a role of the design has, or "". Takes what `other_forms` takes."""
-    for role, resource in _programs(running.lab):
-        if role in _stops(running).values():
-            return f"{role} is offline, so the run cannot show that {resource.name!r} survives a crash"
+    for group in chain.from_iterable(_stopped_groups(running).values()):
+        for resource in group.resources:
+            if resource.runs_program:
+                return f"{group.name} is offline, so the run cannot show that {resource.name!r} survives a crash"
     applied = [resource for _, resource in _programs(described)]
     for role, resource in _programs(edited or described):
         if not any(map(resource.runs_like, applied)):
@@ -81,27 +83,32 @@ def _programs(lab: Lab) -> Iterator[tuple[str, ResourceDefinition]]:
             yield from ((role.name, resource) for resource in role.resources if resource.runs_program)
 
 
-def _stops(form: LabForm) -> dict[Action, str]:
-    """Return the requests that have stopped a group that starts with its cluster, and the name of each group."""
-    stops: dict[Action, str] = {}
+def _stop_of(group: Role) -> Action:
+    return Submit(op.Offline(group.name, "group"))
+
+
+def _stopped_groups(form: LabForm) -> dict[str, list[Role]]:
+    """Return the groups that are offline although they start with their cluster, by the cluster's name."""
+    stopped: dict[str, list[Role]] = {name: [] for name in form.starts}
     for cluster in (form.lab, *form.lab.nested):
         if (start := form.starts.get(cluster.name)) is None:
             continue
         for group in cluster.groups:
-            request = Submit(op.Offline(group.name, "group"))
-            if request in start.requests and group.policy.priority is not Priority.NO_AUTO_START:
-                stops[request] = group.name
-    return stops
+            if _stop_of(group) in start.requests and group.policy.priority is not Priority.NO_AUTO_START:
+                stopped[cluster.name].append(group)
+    return stopped
 
 
 def _with_stopped_groups(form: LabForm) -> LabForm:
     """Return a form in which the groups run that are offline, although they start with their cluster."""
-    stops = _stops(form)
+    stopped = _stopped_groups(form)
     starts = {}
     for name, start in form.starts.items():
+        stops = set(map(_stop_of, stopped[name]))
         kept = tuple(request for request in start.requests if request not in stops)
         starts[name] = replace(start, requests=kept)
-    return LabForm(form.lab, starts, f"with {listed(list(stops.values()))} running again" if stops else "")
+    names = [group.name for group in chain.from_iterable(stopped.values())]
+    return LabForm(form.lab, starts, f"with {listed(names)} running again" if names else "")
 
 
 def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:

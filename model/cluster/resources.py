@@ -96,6 +96,11 @@ class ResourceDefinition(Value):
         """Whether it runs a command or a script of the user's."""
         return any(key in ("command_line", "script_file") for key, _ in self.properties)
 
+    @property
+    def can_collide(self) -> bool:
+        """Whether two instances on one machine may need the same port, file or lock."""
+        return self.runs_program or dict(self.properties).get("port", "0") != "0"
+
     def runs_like(self, other: ResourceDefinition) -> bool:
         """Return True if the resource monitor does the same for both, so that a change needs no restart."""
         return (self.type, self.properties) == (other.type, other.properties)

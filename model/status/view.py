@@ -208,7 +208,7 @@ class RunView(Value):
     Attributes:
         checked_us: For each resource of a role that should be online, how long it had been online when it last passed
             a thorough health check. That is 0 before the first one, and while a check is overdue. It is empty until the
-            role has its disk.
+            role has its disk, and if all its resources were taken offline.
     """
 
     group: str

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from model import operations as op
 from model.cluster.policy import Priority
+from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
 from model.formats.wording import listed
@@ -150,23 +152,27 @@ class ChaosRun:
             end = await _healthy_end(clusters, recorder) if options.covers_design and has_recovered else []
             verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=not has_recovered)
             if end and not verdict.problems:  # only now, because an assessment would delay the clients
-                await self._assess_again(end, recorder)
+                await self._assess_again(start, end, recorder)
                 verdict = await recorder.verdict()
         return _result(run, verdict, start, schedule)
 
-    async def _assess_again(self, end: Sequence[Snapshot], recorder: RunRecorder) -> None:
-        """Record an error if the lab has a weakness at the end, as it may after a change by another operator."""
-        try:
-            with waiting_for("the lab to be assessed again"):
-                design = await asyncio.to_thread(self._assess, self._driver, end)
-        except Failure as error:
-            recorder.error(f"the lab could not be assessed at the end: {error.text}")
-            return
+    async def _design_change(self, start: Sequence[Snapshot], end: Sequence[Snapshot]) -> str:
+        """Return why the run no longer covers the lab, as after another operator's change, or "". Raises Failure."""
+        with waiting_for("the lab to be assessed again"):
+            design = await asyncio.to_thread(self._assess, self._driver, end)
         if design.weaknesses:
-            names = listed([failure.name for failure in design.weaknesses])
-            recorder.error(f"the lab has changed during the run, and is no longer known to survive {names}")
-        elif design.unknown:
-            recorder.error(f"the lab has changed during the run: {design.unknown}")
+            return f"it is no longer known to survive {listed([failure.name for failure in design.weaknesses])}"
+        tried = _programs(start)
+        if added := [repr(program.name) for program in _programs(end) if not any(map(program.runs_like, tried))]:
+            return f"the run has not shown that {listed(added)} can survive a crash"
+        return design.unknown
+
+    async def _assess_again(self, start: Sequence[Snapshot], end: Sequence[Snapshot], recorder: RunRecorder) -> None:
+        with _final_assessment(recorder):
+            if change := await self._design_change(start, end):
+                assert recorder.timeline.design is not None, "a default run begins with an assessment"
+                unknown = f"the lab or the placement of its VMs has changed during the run: {change}"
+                recorder.history.add(replace(recorder.timeline.design, unknown=unknown, at_s=recorder.clock.now_s()))
 
     async def _watch(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
         options = self._options
@@ -214,13 +220,28 @@ async def all_attacks(
 
 async def _healthy_end(clusters: Sequence[ClusterUnderTest], recorder: RunRecorder) -> list[Snapshot]:
     """Return a snapshot of each cluster after the last fault, or none if the run has an error."""
-    if recorder.timeline.errors or recorder.timeline.failing_programs:
-        return []
+    end: list[Snapshot] = []
+    if not (recorder.timeline.errors or recorder.timeline.failing_programs):
+        with _final_assessment(recorder):
+            end = await until_healthy(clusters)
+    return end
+
+
+@contextlib.contextmanager
+def _final_assessment(recorder: RunRecorder) -> Iterator[None]:
+    """Record a Failure of the block as an error of the run, which still gives its verdict."""
     try:
-        return await until_healthy(clusters)
+        yield
     except Failure as error:
         recorder.error(f"the lab could not be assessed at the end: {error.text}")
-        return []
+
+
+def _programs(clusters: Sequence[Snapshot]) -> list[ResourceDefinition]:
+    programs = []
+    for cluster in clusters:
+        for role in cluster.definition.groups:
+            programs += [resource for resource in role.resources if resource.runs_program]
+    return programs
 
 
 def _is_settled(snapshot: Snapshot) -> bool:

@@ -27,6 +27,7 @@ from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
 from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
 from orchestrator.disks.journals import stored_records
+from orchestrator.driver.local import Local
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
@@ -66,6 +67,8 @@ class RunRecorder(Recorder):
     ) -> None:
         super().__init__(RealClock(), options, progress)
         self.clusters = []
+        driver = observers[rec.HOSTS].driver
+        self.shares_machine = isinstance(driver.hosts or driver, Local)
         self._observers = observers
         self._tasks: list[asyncio.Task[None]] = []
 

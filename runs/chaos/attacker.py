@@ -16,7 +16,7 @@ from model.formats.wording import format_seconds, listed
 from model.operations.definition import UNKNOWN_OUTCOME
 from model.operations.groups import MoveType
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import FaultImpact, GuestFault, PauseGuests, ResumeGuests
+from model.scenario.faults import FaultImpact, FreezeProcess, GuestFault, PauseGuests, ResumeGuests
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
 from model.scenario.nested import targets_nested
 from model.scenario.replies import NO_REPLY
@@ -29,7 +29,7 @@ from runs.verdict.failovers import FailoverEnding
 from runs.verdict.records import HOSTS, RecoveryEnded
 from runs.verdict.timeline import FAILBACK
 
-from .attacks import Attack, AttackRound, aimed_at_vms
+from .attacks import Attack, AttackRound, aimed_at_vms, hosts_with
 from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S
 from .lab import ApplicationUnderTest, ChaosCluster
 
@@ -41,6 +41,10 @@ ROUNDS_PER_RESET: Final = 5
 """How many rounds may add to a group's count of failures, which `thresholds.RELAXED_FAILOVERS` limits."""
 FAILBACK_TYPES: Final[tuple[MoveType, ...]] = ("live", "shutdown")
 """A VM that cannot migrate, as between different processors, can still boot on its first host."""
+NOT_FROZEN: Final = (
+    "no host was frozen while it had a role with a program or a fixed port, because the hosts of a local lab share "
+    "ports and locks; try that in containers, or with --kind freeze"
+)
 
 
 @dataclass(slots=True)
@@ -59,7 +63,8 @@ class Attacker:
     `recovery_s` limits the wait for health after a repair. Setting `stop` shortens the current round, but never skips
     its repair. `is_unrecovered` is set if the lab has missed that limit. `hold_s` is how long a fault lasts; None lets
     that depend on its kind. The `application` is read after each round, and the run ends at its first problem.
-    `first_hosts` has the host of each running group at the start.
+    `first_hosts` has the host of each running group at the start. With `avoids_collisions`, no host is frozen while it
+    runs a resource that `can_collide`.
     """
 
     def __init__(
@@ -74,7 +79,9 @@ class Attacker:
         recovery_s: float,
         hold_s: float | None = None,
         application: ApplicationUnderTest | None = None,
+        avoids_collisions: bool = False,
     ) -> None:
+        self._avoids_collisions = avoids_collisions
         self._hold_s = hold_s
         self._application = application
         self._has_harmed_application = False
@@ -222,11 +229,26 @@ class Attacker:
             return 0.0 if is_on_guests and self._application is not None else self.detection_s
         return self._hold_s or (DEFAULT_HOLD_S if is_on_guests else attack_round.pause * self.detection_s)
 
+    async def _colliding_freezes(self, attack: Attack) -> list[Attack]:
+        """Return and note the attacks like this one that would keep a role from starting on another host."""
+        if not (self._avoids_collisions and isinstance(attack.action, FreezeProcess)):
+            return []
+        clusters = [(await cluster.state()).cluster for cluster in self._clusters]
+        hosts = hosts_with(clusters, lambda resource: resource.can_collide)
+        if hosts:
+            self._recorder.note(NOT_FROZEN)
+        return [other for other in self._attacks if attack.is_like(other) and other.target in hosts]
+
+    async def _aimed(self, attack: Attack, aim: float) -> Attack:
+        colliding = await self._colliding_freezes(attack)
+        candidates = [other for other in self._attacks if other not in colliding]
+        state = await self._clusters[attack.cluster].state()
+        return aimed_at_vms(attack, candidates, state.cluster, aim)
+
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
         if attack_round.aim is not None:
-            state = await self._clusters[attacks[0].cluster].state()
-            attacks = (aimed_at_vms(attacks[0], self._attacks, state.cluster, attack_round.aim),)
+            attacks = (await self._aimed(attacks[0], attack_round.aim),)
         # A failback may still be under way, and the cluster refuses a second move of the same group.
         if isinstance(attacks[0].action, Submit):
             await self._until_moves_end(self._clusters[attacks[0].cluster])
@@ -234,6 +256,8 @@ class Attacker:
         active: list[_ActiveAttack] = []
         try:
             for attack in attacks:
+                if attack in await self._colliding_freezes(attack):
+                    continue
                 active.append(await self._begin(attack, survivable=survivable))  # first, because it may fail halfway
                 await self._inject(active[-1])
                 await self.pause(self._length_s(attack, attack_round))
@@ -248,6 +272,8 @@ class Attacker:
         finally:
             for injected in reversed(active):
                 await self._repair(injected)
+        if not active:
+            return
         if self._application is not None:
             began_s = self._clock.now_s()
             self._has_harmed_application = not await self._application.check()

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
 from model.cluster.move_types import leaving_by
-from model.cluster.policy import AffinityRule, RestartAction
+from model.cluster.policy import AffinityRule, RestartAction, RuleKind
+from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MoveKind
 from model.errors import Exit, Failure, find
 from model.operations.groups import MoveType
@@ -74,6 +75,8 @@ class Attack:
     risk: str = ""
     cluster: int = 0
     rivals: tuple[str, ...] = ()
+    may_be_forbidden: bool = False
+    """Whether it is a move that a hard rule can forbid. Only a drain or a failover moves other groups aside."""
 
     @property
     def kind(self) -> str:
@@ -130,8 +133,9 @@ def possible_attacks(clusters: Sequence[ClusterView]) -> list[Attack]:
     running = {group.name for group in hosts.groups if group.desired_online and group.clustered and not group.paused}
     found: list[Attack] = []
     for kind in FAULTS.values():
-        attacks = [_on_hosts(fault, hosts, nested) for fault in kind.for_chaos(hosts.definition)]
-        found += [attack for attack in attacks if attack.loss.group in ("", *running)]
+        faults = kind.for_chaos(hosts.definition)
+        faults = [fault for fault in faults if fault.takes_away(hosts.definition).group in ("", *running)]
+        found += [_on_hosts(fault, hosts, nested) for fault in faults]
     found += _maintenance(hosts, 0)
     for number, cluster in enumerate(nested, 1):
         # A guest node's other faults are those of its VM and its host.
@@ -156,6 +160,9 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
     group = hosts.group(loss.group)
     if group is not None and group.policy.restart_action is not RestartAction.RESTART_NOTIFY:
         risk = "its restart action lets it stay Failed"
+    assert hosts.best is not None, "the lab is healthy"
+    if len(_tied_to([loss.group], hosts.best.rules)) > 1:
+        loss = replace(loss, group="")  # if it fails over, other groups may have to move with it, or make way
     return _with_rivals(Attack(fault, loss, risk), hosts)
 
 
@@ -189,7 +196,8 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
             kinds[group.name] = possible_move(cluster, leaving_by(group.policy, cluster.properties))
     assert cluster.best is not None, "the lab is healthy"
     definition = replace(cluster.definition, rules=cluster.best.rules)
-    locked = _held_by_locks(cluster, definition.rules)
+    locked = _tied_to({group.name for group in cluster.groups if group.policy.locked_from_moving}, definition.rules)
+    kept_apart = _kept_apart(definition.rules)
     operations: list[op.Operation] = [op.Pause(name, drain=True) for name in names]
     operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items() if name not in locked]
     attacks = []
@@ -199,13 +207,23 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
         moved = [kinds[loss.group]] if loss.group else kinds.values()
         if MoveKind.QUICK in moved:  # saving a VM takes as long as its memory needs
             loss = replace(loss, impact=FaultImpact.LASTING)
-        attacks.append(Attack(request, loss, cluster=number))
+        may_be_forbidden = isinstance(operation, op.Move) and operation.vm in kept_apart
+        attacks.append(Attack(request, loss, cluster=number, may_be_forbidden=may_be_forbidden))
     return attacks
 
 
-def _held_by_locks(cluster: ClusterView, rules: Sequence[AffinityRule]) -> set[str]:
-    """Return the groups that are locked against moves, and those that hard rules tie to them."""
-    held = {group.name for group in cluster.groups if group.policy.locked_from_moving}
+def _kept_apart(rules: Sequence[AffinityRule]) -> set[str]:
+    """Return the groups whose moves a hard rule forbids while another group is in the way."""
+    members: set[str] = set()
+    for rule in rules:
+        if not rule.soft and rule.kind is not RuleKind.SAME_NODE:
+            members.update(rule.groups)
+    return _tied_to(members, rules)
+
+
+def _tied_to(groups: Collection[str], rules: Sequence[AffinityRule]) -> set[str]:
+    """Return these groups, and those that hard rules tie to them."""
+    held = set(groups)
     for _ in rules:  # each pass follows a chain of rules by at least one more
         for rule in rules:
             if not rule.soft and not held.isdisjoint(rule.groups):
@@ -268,21 +286,21 @@ def kill_round(attacks: Sequence[Attack], host: str) -> AttackRound:
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
-def hosts_with_programs(clusters: Sequence[ClusterView]) -> set[str]:
-    """Return the hosts on which a role runs a program of the user's. `clusters` has the host cluster first."""
+def hosts_with(clusters: Sequence[ClusterView], matches: Callable[[ResourceDefinition], bool]) -> set[str]:
+    """Return the hosts on which a role runs a matching resource. `clusters` has the host cluster first."""
     hosts, *nested = clusters
-    targets = _nodes_with_programs(hosts)
+    targets = _nodes_with(hosts, matches)
     for cluster in nested:
-        guest_nodes = _nodes_with_programs(cluster)
+        guest_nodes = _nodes_with(cluster, matches)
         targets.update(hosts.node_name(vm.owner) for vm in hosts.groups if vm.name in guest_nodes)
     return targets
 
 
-def _nodes_with_programs(cluster: ClusterView) -> set[str]:
+def _nodes_with(cluster: ClusterView, matches: Callable[[ResourceDefinition], bool]) -> set[str]:
     nodes = set()
     for role in cluster.definition.groups:
         group = cluster.group(role.name)
-        if group is not None and group.desired_online and any(resource.runs_program for resource in role.resources):
+        if group is not None and group.desired_online and any(map(matches, role.resources)):
             nodes.add(cluster.node_name(group.owner))
     return nodes
 

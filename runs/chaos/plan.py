@@ -28,7 +28,7 @@ from .attacks import (
     AttackRound,
     draw_rounds,
     hardest_host,
-    hosts_with_programs,
+    hosts_with,
     kill_round,
     opening_round,
     select,
@@ -40,6 +40,7 @@ from .opening import Opening
 
 USUAL_SECONDS: Final = 120.0
 KNOWN_WEAKNESS: Final = "`hvc assess` finds a weakness there"
+HARD_RULE: Final = "a hard affinity rule may forbid it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,9 @@ class ChaosPlan:
 
 
 def _with_known_risk(attack: Attack, spared: Collection[str]) -> Attack:
-    """Return an attack as risky if it can do harm, and it can take away the target of a weakness."""
+    """Return an attack as risky if the design forbids it, or if it can take away the target of a weakness."""
+    if attack.may_be_forbidden:
+        return replace(attack, risk=HARD_RULE)
     is_harmless = attack.loss.impact is FaultImpact.NONE and not attack.loss.witness
     hits_weakness = any(name in spared for name in (attack.target, *attack.rivals))
     return attack if is_harmless or not hits_weakness else replace(attack, risk=KNOWN_WEAKNESS)
@@ -125,6 +128,7 @@ async def play(
         recovery_s=recovery_s,
         hold_s=plan.hold_s,
         application=application,
+        avoids_collisions=recorder.shares_machine and not plan.kinds,
     )
     fails_back = design is not None and design.needs_placement
     first_kill: list[AttackRound] = []
@@ -182,7 +186,7 @@ def _hosts_to_crash(
     design: AssessedDesign, survivable: Sequence[Attack], clusters: Sequence[ClusterView], recorder: Recorder
 ) -> list[str]:
     """Return the hosts to kill after the opening, since no assessment knows if the user's programs survive a crash."""
-    hosts = hosts_with_programs(clusters)
+    hosts = hosts_with(clusters, lambda resource: resource.runs_program)
     # The design leaves out the hosts whose VMs do not fail over, such as those with only a guest node.
     may_fail = {attack.target for attack in survivable if attack.kind == "kill"}.union(design.hosts)
     for host in sorted(hosts - may_fail):

@@ -83,6 +83,8 @@ class Recorder(ABC):
 
     history: RunHistory
     clusters: Sequence[RecordedCluster]
+    shares_machine = False
+    """Whether the programs of all hosts use the same ports and files, as in a local lab."""
 
     def __init__(self, clock: Clock, options: RecorderOptions, progress: Callable[[str], None] | None = None) -> None:
         self.clock = clock
@@ -90,7 +92,6 @@ class Recorder(ABC):
         self.stated_ends_s: dict[int, float] = {}  # when each fault that has a duration ends, by its number
         self._options = options
         self._progress = progress
-        self._programs = ProgramRecords(clock.now_s(), self._client_of)
         self._graceful_ends: dict[str, str] = {}
         self._fault_numbers = itertools.count(1)
         self._unrepaired_steps: dict[int, set[Fault]] = {}  # the repairs that each fault still needs
@@ -144,7 +145,8 @@ class Recorder(ABC):
     # The start
 
     def _record_start(self, clusters: Sequence[ClusterView], unix_time: float) -> None:
-        self.history.listeners += [self.timeline.feed, self._programs.feed]
+        self._programs = ProgramRecords(self.history, self.timeline, shares_machine=self.shares_machine)
+        self.history.listeners += [self.timeline.feed, self._follow_programs]
         flaws: list[str] = []
         for cluster in clusters:
             flaws += quorum_flaws(cluster) if cluster.quorum else []
@@ -289,9 +291,9 @@ class Recorder(ABC):
         """Return the VM or role with this name, if it has a client."""
         return next(filter(None, (cluster.clients.named(name) for cluster in self.clusters)), None)
 
-    def _client_of(self, cluster: int, name: str) -> str:
-        group = self.clusters[cluster].clients.named(name)
-        return name if group is None else group.client
+    def _follow_programs(self, record: rec.HistoryRecord) -> None:
+        if isinstance(record, rec.FactLogged) and record.fact.kind == "RESOURCE_CHANGED":
+            self._programs.feed(self.clusters[record.cluster], record)
 
     # Waits
 
@@ -408,7 +410,7 @@ class Recorder(ABC):
             for group in cluster.clients.groups.values():
                 for resource in group.role.resources:
                     if resource.runs_program and group.client in expected:
-                        program = self._programs.of(cluster.number, group.role.name, resource.name)
+                        program = self._programs.of(group.client, resource.name)
                         programs[program] = cluster.run_of(group.role.name)
         return programs
 
@@ -456,6 +458,8 @@ class Recorder(ABC):
         for program in self._expected_programs():
             if program.failures and not self.timeline.failing_programs:
                 self.note(program.describe_failures())
+        if self.timeline.restarts:
+            self.note("a program that fails counts as down from its last health check, or its start if that was recent")
 
     def _note_changed_groups(self) -> None:
         """Name the groups that the verdict does not expect to serve, or that it knows by an earlier name."""

@@ -63,6 +63,12 @@ def _state_is_too_coarse(result: CheckResult, client: str) -> CheckResult:
     return replace(result, outcome=INCONCLUSIVE, text=text, remedy="raise the limit, or measure it with --workload")
 
 
+def _may_have_served(result: CheckResult) -> CheckResult:
+    """Return the result for a gap that is too long only with the starts of a program that soon failed."""
+    text = f"{result.text}, but its program may have served between a start and its failure"
+    return replace(result, outcome=INCONCLUSIVE, text=text, remedy="make it start at the first attempt")
+
+
 def _left_down(timeline: RunTimeline, problem: CheckResult, gap: Gap, obstacle: str) -> CheckResult:
     """Return the result for a gap that outlasts its faults, because the cluster no longer starts the group."""
     text = f"{_describe(timeline, problem.client, gap)}, and the cluster has left it down: {obstacle}"
@@ -83,6 +89,18 @@ def unless_cut_off(timeline: RunTimeline, check: CheckResult) -> CheckResult:
         return check
     text = f"the run's own clients were cut off ({listed(list(dict.fromkeys(lost)))})"
     return replace(check, outcome=INCONCLUSIVE, text=text, remedy="leave that container connected, and run again")
+
+
+def unless_collided(timeline: RunTimeline, check: CheckResult) -> CheckResult:
+    """Return a check, or an inconclusive one if a role may have failed only because its hosts share a machine."""
+    if check.outcome is not FAILED or check.period is None:
+        return check
+    for collision in timeline.collisions:
+        if check.client in ("", collision.client) and collision.at_s <= check.period.end_s + NOTICE_S:
+            cause = f"the frozen {collision.host} kept the ports and locks of {collision.client} on this machine"
+            remedy = "run the lab in containers (`hvc up --compose`), where each host has its own"
+            return replace(check, outcome=INCONCLUSIVE, text=f"{check.text}, but {cause}", remedy=remedy)
+    return check
 
 
 def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:
@@ -312,17 +330,20 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         return CheckResult(DOWNTIME, INCONCLUSIVE, "no VM or role has a client", "start a VM before the run")
     by_state = [stats.vm for stats in clients if stats.kind is ClientKind.STATE]
     results = []
-    for client, gap in sorted(timeline.gaps(), key=lambda item: -item[1].seconds):
+    for client, gap in sorted(timeline.downtimes(), key=lambda item: -item[1].seconds):
         cause = listed([fault.began.text for fault in timeline.causes(client, gap)] or [NO_FAULT])
         text = f"{_describe(timeline, client, gap)} ({cause}); the limit is {limit_s:g} s"
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
         observed_s = gap.seconds - gap.covered_s(timeline.stalls)
         interval_s = timeline.clients[client].interval_s if client in timeline.clients else 0.0
         lag_s = NOTICE_S if client in by_state else 0.0
+        doubtful_s = _doubtful_s(timeline, client, gap)
         # The outage may have begun an interval after the last success, and ended an interval before the next.
-        if observed_s - 2 * interval_s - lag_s > limit_s:
+        if observed_s - doubtful_s - 2 * interval_s - lag_s > limit_s:
             return replace(result, outcome=FAILED)
-        if lag_s and observed_s + lag_s > limit_s:
+        if doubtful_s and observed_s > limit_s:
+            result = _may_have_served(result)
+        elif lag_s and observed_s + lag_s > limit_s:
             result = _state_is_too_coarse(result, client)
         elif observed_s > limit_s:
             result = _too_few_requests(result, interval_s)
@@ -350,6 +371,14 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     if by_state and limit_s < NOTICE_S and result.outcome is PASSED:
         return _state_is_too_coarse(result, by_state[0])
     return result
+
+
+def _doubtful_s(timeline: RunTimeline, client: str, gap: Gap) -> float:
+    """Return how much shorter a downtime was if the role's programs have served whenever they were Online."""
+    if client not in timeline.restarts:
+        return 0.0
+    parts = timeline.downtimes_of(client, only_certain=True)
+    return gap.seconds - max(gap.covered_s([part]) for part in parts)
 
 
 def check_served(timeline: RunTimeline) -> CheckResult:

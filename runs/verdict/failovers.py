@@ -87,8 +87,13 @@ class FailoverTracker:
         self.quorum = True
         self.broken: set[str] = set()
         """The clients whose VMs have an injected fault of their own."""
+        self._frozen: dict[str, set[str]] = {}  # the clients whose groups each host had when it froze
         self._down_before: set[str] = set()
         """The clients whose groups could not start even while no host was lost. No failover would help them."""
+
+    def frozen_owners(self, client: str) -> list[str]:
+        """Return the hosts that are frozen now, and that had a client's group when they froze."""
+        return [host for host, clients in self._frozen.items() if client in clients]
 
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
@@ -118,6 +123,7 @@ class FailoverTracker:
             self.waivers.append(seen.blocked or NO_QUORUM)
         self.group_wait_s = seen.group_wait_s
         self.quorum = seen.quorum
+        self._follow_freezes(seen)
         earlier = self.conditions
         self.conditions = earlier | seen.groups
         self.first_conditions = seen.groups | self.first_conditions
@@ -143,6 +149,13 @@ class FailoverTracker:
                 self._begin(client, seen, before, after_block=was_blocked)
             if client in self.pending:
                 self._follow(self.pending[client], seen)
+
+    def _follow_freezes(self, seen: ClusterObserved) -> None:
+        earlier, self._frozen = self._frozen, {}
+        for host, loss in seen.lost.items():
+            if loss == FROZEN:
+                owned = {client for client, condition in self.conditions.items() if condition.host == host}
+                self._frozen[host] = earlier.get(host, owned)
 
     def _begin(self, client: str, seen: ClusterObserved, earlier: GroupCondition, *, after_block: bool) -> None:
         condition = self.conditions[client]

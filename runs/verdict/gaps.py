@@ -38,6 +38,17 @@ class Gap:
         return total_s
 
 
+def merge_gaps(gaps: Iterable[Gap]) -> list[Gap]:
+    """Return gaps in order, with those merged that are less than MIN_SERVICE_S apart."""
+    merged: list[Gap] = []
+    for gap in sorted(gaps):
+        if merged and gap.begin_s - merged[-1].end_s < MIN_SERVICE_S:
+            merged[-1] = Gap(merged[-1].begin_s, max(merged[-1].end_s, gap.end_s))
+        else:
+            merged.append(gap)
+    return merged
+
+
 @dataclass(slots=True)
 class ClientStats:
     """What one client has observed so far.

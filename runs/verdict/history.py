@@ -28,10 +28,10 @@ class RunHistory:
         self._records: list[HistoryRecord] = []
 
     def add(self, record: HistoryRecord) -> None:
-        """Append a record."""
+        """Append a record. A listener may append further ones."""
+        self._store(record)
         for listener in self.listeners:
             listener(record)
-        self._store(record)
 
     def _store(self, record: HistoryRecord) -> None:
         self._records.append(record)

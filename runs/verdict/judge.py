@@ -95,7 +95,8 @@ def judge(history: Iterable[HistoryRecord]) -> RunVerdict:
     checks = list(_guest_checks(timeline))
     if read_backs or timeline.application is None:
         checks.append(check_writes(timeline, read_backs))
-    checks += [check_writers(history), *_checks_of(timeline)]
+    checks.append(check_writers(history))
+    checks += [availability.unless_collided(timeline, check) for check in _checks_of(timeline)]
     failed = [check for check in checks if check.outcome is FAILED]
     context = None
     if failed:

@@ -306,6 +306,8 @@ class FaultsPlanned(_Record):
 class DesignAssessed(_Record):
     """A default chaos run has assessed the lab, and is to open with these `failures`.
 
+    It is recorded again, with `unknown`, if the design has changed by the end of the run.
+
     Attributes:
         accepted: The weaknesses that the lab file accepts. They are not injected.
         unknown: Why the running lab may differ from the design in its file.
@@ -376,6 +378,24 @@ class ProgramsChecked(_Record):
     lasted: tuple[str, ...]
     problems: tuple[str, ...] = ()
     group: str = ""
+
+
+class ProgramRestarted(_Record):
+    """A program of a client's role is Online again, after it was found to have failed at `failed_s`.
+
+    It may have been down from `since_s` on: from its start, if it failed soon after that.
+    """
+
+    client: str
+    since_s: float
+    failed_s: float
+
+
+class CollisionSuspected(_Record):
+    """A resource of a client's role has failed while its instance on the frozen `host` was on the same machine."""
+
+    client: str
+    host: str
 
 
 # The cluster and the array
@@ -490,6 +510,8 @@ HistoryRecord: TypeAlias = (
     | FaultEnded
     | RecoveryEnded
     | ProgramsChecked
+    | ProgramRestarted
+    | CollisionSuspected
     | ClusterObserved
     | FactLogged
     | GroupExplained

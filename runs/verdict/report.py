@@ -101,7 +101,7 @@ def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
             "replies": stats.successes,
             "failures": stats.failures,
             "acknowledged": stats.acknowledged,
-            "gaps_s": [round(gap.seconds, 3) for gap in stats.joined_gaps(timeline.fault_times_s())],
+            "gaps_s": [round(gap.seconds, 3) for gap in timeline.downtimes_of(vm)],
         }
     return {
         "lab": timeline.began.lab,

@@ -16,7 +16,7 @@ from model.scenario.faults import BreakVm, FaultImpact
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
 from .failovers import FailoverEnding, FailoverTracker, OwedFailover
-from .gaps import NOTICE_S, ClientStats, Gap
+from .gaps import NOTICE_S, ClientStats, Gap, merge_gaps
 
 NO_FAULT: Final = "no known fault"
 GUEST_NODE: Final = "guest-node"
@@ -94,6 +94,9 @@ class RunTimeline:
         self.recoveries: list[rec.RecoveryEnded] = []
         self.program_check: rec.ProgramsChecked | None = None
         """The latest check of the roles' programs. The first that finds a problem is also the last."""
+        self.restarts: defaultdict[str, list[rec.ProgramRestarted]] = defaultdict(list)
+        """The restarts of the programs in each client's role."""
+        self.collisions: list[rec.CollisionSuspected] = []
         self.stalls: list[Gap] = []
         self.busy: list[Gap] = []
         self.commands: dict[str, rec.CommandEnded] = {}
@@ -144,6 +147,10 @@ class RunTimeline:
                 self._recovery(record)
             case rec.ProgramsChecked():
                 self.program_check = record
+            case rec.ProgramRestarted():
+                self.restarts[record.client].append(record)
+            case rec.CollisionSuspected():
+                self.collisions.append(record)
             case rec.MachineBusy():
                 _extend(self.stalls if record.stalled else self.busy, Gap(record.since_s, record.at_s))
             case rec.RunBegan():
@@ -355,6 +362,22 @@ class RunTimeline:
                 found += [(name, gap) for gap in stats.joined_gaps(faults_s)]
         return found
 
+    def downtimes(self) -> list[tuple[str, Gap]]:
+        """Return the `gaps`, extended by the periods in which the programs of a role did not keep running."""
+        found = [(client, gap) for client, gap in self.gaps() if client not in self.restarts]
+        for client in self.restarts:
+            found += [(client, gap) for gap in self.downtimes_of(client)]
+        return found
+
+    def downtimes_of(self, client: str, *, only_certain: bool = False) -> list[Gap]:
+        """Return the `downtimes` of one client. With `only_certain`, a program counts as up while it is Online."""
+        gaps = self.clients[client].joined_gaps(self.fault_times_s())
+        if client not in self.restarts:
+            return gaps
+        for restart in self.restarts[client]:
+            gaps.append(Gap(restart.failed_s if only_certain else restart.since_s, restart.at_s))
+        return merge_gaps(gaps)
+
     def fault_times_s(self) -> list[float]:
         """Return when each of the `root_faults` began."""
         return [fault.began.at_s for fault in self.root_faults()]
@@ -407,7 +430,7 @@ class RunTimeline:
         """Return the longest gap of any client during a fault and, until another is in force, the recovery."""
         later = (other.began.at_s for other in self.root_faults() if other.repaired_s > fault.repaired_s)
         until_s = max(fault.repaired_s, min(later, default=math.inf) - NOTICE_S)
-        gaps = (gap for _, gap in self.gaps() if gap.begin_s <= until_s and gap.covered_s([fault.period]))
+        gaps = (gap for _, gap in self.downtimes() if gap.begin_s <= until_s and gap.covered_s([fault.period]))
         return max((gap.seconds for gap in gaps), default=0.0)
 
     def downtime_by_kind(self) -> list[KindDowntime]:
@@ -418,7 +441,7 @@ class RunTimeline:
         rows = []
         for kind, times in by_kind.items():
             rows.append(KindDowntime(kind, len(times), sum(map(bool, times)), statistics.median(times), max(times)))
-        if others := [gap.seconds for _, gap in self.gaps() if not self.faults_during(gap)]:
+        if others := [gap.seconds for _, gap in self.downtimes() if not self.faults_during(gap)]:
             rows.append(KindDowntime(NO_FAULT, 0, len(others), statistics.median(others), max(others)))
         return sorted(rows, key=lambda row: (-row.longest_s, row.kind))
 

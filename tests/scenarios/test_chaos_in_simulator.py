@@ -356,3 +356,28 @@ def test_program_that_is_offline_or_not_applied_leaves_the_design_unknown() -> N
     assert assessed_design(LabForm(lab), lab, lab_with("serve")).unknown == ""
     assert assessed_design(LabForm(lab, stopped)).unknown.startswith("Shop is offline")
     assert "has not applied 'Program' of Shop" in assessed_design(LabForm(lab), lab, lab_with("serve -v")).unknown
+
+
+def with_vm_in_the_way() -> Lab:
+    """Return a sound design in which V1 can leave H1 only if V2 leaves H2, for which V2 is saved."""
+    rule = '[[affinity]]\nname = "apart"\nkind = "different-node"\ngroups = ["V1", "V2"]'
+    vms = [f'{ON_H1}, possible_owners = ["H1", "H2"]', 'owner = "H2", memory_mb = 8192']
+    properties = "[properties]\nworkgroup = true\nResiliencyDefaultPeriod = 0"
+    return design(["", "", ""], vms, DISK, TWO_PATHS, rule, properties, profile="ws2022")
+
+
+@pytest.mark.search
+def test_move_that_a_hard_rule_forbids_fails_only_a_run_that_asks_for_it() -> None:
+    chosen = simulated_chaos(with_vm_in_the_way(), replace(SHORT, kinds=("move",), targets=("V1",)))
+    assert [check.name for check in chosen.problems if check.outcome is FAILED] == [MAINTENANCE]
+    default = simulated_chaos(with_vm_in_the_way(), replace(SHORT, seconds=1200))
+    assert default.problems == []
+    assert "move" not in {fault.began.kind for fault in default.timeline.faults.values()}
+
+
+@pytest.mark.search
+def test_crash_of_a_vm_accounts_for_the_outage_of_one_that_makes_way() -> None:
+    plan = replace(SHORT, seconds=120, kinds=("break-vm",), targets=("V1",))
+    verdict = simulated_chaos(with_vm_in_the_way(), plan)
+    assert verdict.timeline.clients["V2"].all_gaps
+    assert verdict.problems == []

@@ -20,7 +20,9 @@ FIRST_BLOCK: Final = 64
 LOG_SIZE_STEP: Final = 1 << 18
 """The log's recorded size is rounded up to a multiple of this many bytes. SQLite finds the real end by checksum."""
 READ_AHEAD_BLOCKS: Final = 1024
+"""The size of one read from the array. SQLite reads a page at a time, and each read costs a round trip."""
 MAX_CACHED_READS: Final = 16
+"""How many of those reads are kept. The oldest is dropped first."""
 
 
 class BlockDevice(Protocol):

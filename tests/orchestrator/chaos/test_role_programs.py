@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from model.errors import Exit
+from runs.chaos.attacker import NOT_FROZEN
 from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
@@ -71,12 +73,14 @@ node=$(cut -d ' ' -f 4 /proc/$PPID/stat)
 grep -qa HV-3 /proc/$node/cmdline || { sleep 5; exit 1; }
 while :; do sleep 0.2; done
 """
+# Like a port, the lock stays with a frozen process, and ends with a killed one.
+EXCLUSIVE_PROGRAM = "exec 9>lock; flock --nonblock 9 && exec sleep 3600"
 AFTER_ITS_CRASH = "(after kill HV-3)"
 SHORT_RUN = ("--minutes=0.001", "--seed=2")
 
 
-def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
-    """Run `hvc chaos` on a new lab, and return the text of each failed check by its name."""
+def attack(folder: Path, resource: str, *options: str) -> tuple[int, dict[str, Any]]:
+    """Run `hvc chaos` on a new lab, and return its exit status and its verdict."""
     hvc = Hvc(folder)
     (folder / "lab.toml").write_text(LAB.format(resource=resource.format(folder=folder)))
     command = [PROGRAM, "chaos", "--json", *options]
@@ -86,9 +90,19 @@ def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
         done = subprocess.run(command, cwd=folder, env=hvc.environment, capture_output=True, text=True, timeout=600)
     finally:
         hvc("down", "--purge")
-    checks = json.loads(done.stdout)["checks"]
-    failed = {check["name"]: check["text"] for check in checks if check["outcome"] == "failed"}
-    assert done.returncode == (Exit.FAILED if failed else Exit.OK), done.stderr + done.stdout
+    print(done.stderr, done.stdout)
+    return done.returncode, json.loads(done.stdout)
+
+
+def checks_with(outcome: str, verdict: dict[str, Any]) -> dict[str, str]:
+    return {check["name"]: check["text"] for check in verdict["checks"] if check["outcome"] == outcome}
+
+
+def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
+    """Run `hvc chaos` on a new lab, and return the text of each failed check by its name."""
+    status, verdict = attack(folder, resource, *options)
+    failed = checks_with("failed", verdict)
+    assert status == (Exit.FAILED if failed else Exit.OK)
     return failed
 
 
@@ -131,3 +145,24 @@ def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tm
     failed = failed_checks(tmp_path, SCRIPT, *SHORT_RUN, "--max-downtime=18")
     assert list(failed) == [DOWNTIME]
     assert failed[DOWNTIME].startswith("Shop was down")
+
+
+def test_default_run_freezes_no_local_host_whose_program_would_block_its_successor(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(EXCLUSIVE_PROGRAM)
+    status, verdict = attack(tmp_path, APPLICATION, "--minutes=0.2", "--seed=2")
+    assert status == Exit.OK
+    assert NOT_FROZEN in verdict["notes"]
+
+
+def test_program_that_its_frozen_instance_blocks_makes_the_run_inconclusive(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(EXCLUSIVE_PROGRAM)
+    status, verdict = attack(tmp_path, APPLICATION, "--kind=freeze", "--target=HV-3", "--max-recovery=20", *SHORT_RUN)
+    assert status == Exit.INCONCLUSIVE
+    assert any("the frozen HV-3 kept" in text for text in checks_with("inconclusive", verdict).values())
+
+
+def test_crash_loop_that_ends_in_time_counts_as_downtime(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START))
+    status, verdict = attack(tmp_path, APPLICATION, "--max-downtime=18", "--max-recovery=90", *SHORT_RUN)
+    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [DOWNTIME])
+    assert max(verdict["clients"]["Shop"]["gaps_s"]) >= 8 * 3

@@ -179,6 +179,30 @@ def test_limit_on_downtime_also_holds_for_a_role_that_takes_no_requests(
     assert downtime.outcome.value == outcome
 
 
+@pytest.mark.parametrize(
+    ("online_s", "failed_s", "problems"),
+    [(1, 0, {}), (5, 0, {DOWNTIME: "inconclusive"}), (0, 5, {DOWNTIME: "failed"})],
+)
+def test_restarts_of_a_program_count_as_downtime(online_s: int, failed_s: int, problems: dict[str, str]) -> None:
+    run = ImaginedRun(replace(ATTACK, max_downtime_s=10))
+    run.fail_over()
+    for _ in range(3):
+        started_s = run.now_s
+        run.serve(online_s + failed_s)
+        run.add(rec.ProgramRestarted("D1", since_s=started_s, failed_s=started_s + online_s))
+    assert run.problems() == problems
+
+
+@pytest.mark.parametrize(("collided", "outcome"), [("D1", "inconclusive"), ("Other", "failed")])
+def test_collision_with_a_frozen_instance_excuses_only_that_role_and_no_lost_write(collided: str, outcome: str) -> None:
+    run = ImaginedRun(ATTACK)
+    run.fail_over()
+    run.add(rec.CollisionSuspected(collided, "HV1"))
+    run.add(rec.ProgramsChecked((), ("it keeps failing",), "D1"))
+    run.disk.pop()
+    assert run.problems() == {PROGRAMS_LAST: outcome, NO_LOSS: "failed"}
+
+
 def test_drain_from_which_the_lab_does_not_recover_has_not_succeeded() -> None:
     run = ImaginedRun(ATTACK)
     run.serve()
