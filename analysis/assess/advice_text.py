@@ -26,11 +26,11 @@ def describe_state(result: CaseResult) -> str:
     worst = result.worst
     if not worst.quorum:
         return "quorum is lost"
+    when = " in some orders of placement" if result.verdict is Verdict.DEPENDS else ""
     if worst.vms_down:
-        down = f"{count(len(worst.vms_down), 'VM stays', 'VMs stay')} down"
-        return down + " in some orders of placement" * (result.verdict is Verdict.DEPENDS)
+        return f"{count(len(worst.vms_down), 'VM stays', 'VMs stay')} down{when}"
     if stranded := worst.with_fate(VmFate.STRANDED):
-        return f"{count(len(stranded), 'VM')} cannot be drained"
+        return f"{count(len(stranded), 'VM')} cannot be drained{when}"
     return "the case is not assessed" if result.not_assessed else "every VM runs again"
 
 

@@ -177,8 +177,8 @@ def _setup(lab: Lab, result: CaseResult) -> Iterator[Action]:
 def _targets(result: CaseResult, actions: Sequence[Action]) -> Iterator[str]:
     if _depends_on_placement(result):
         yield result.case.target
-        if result.worst.quorum:  # these VMs have no other host
-            yield from (vm.name for vm in result.worst.vms if vm.reason is not None)
+        if result.worst.quorum:  # a VM that finds a host may have done so only because another made way
+            yield from (vm.name for vm in result.worst.vms if vm.reason is not None or vm.source == result.case.target)
         return
     for action in actions:
         if isinstance(action, KillProcess):

@@ -15,7 +15,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.move_types import leaving_by
-from model.cluster.policy import AffinityRule, RestartAction, RuleKind
+from model.cluster.policy import AffinityRule, RestartAction
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MoveKind
 from model.errors import Exit, Failure, find
@@ -75,8 +75,6 @@ class Attack:
     risk: str = ""
     cluster: int = 0
     rivals: tuple[str, ...] = ()
-    may_be_forbidden: bool = False
-    """Whether it is a move that a hard rule can forbid. Only a drain or a failover moves other groups aside."""
 
     @property
     def kind(self) -> str:
@@ -197,7 +195,6 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
     assert cluster.best is not None, "the lab is healthy"
     definition = replace(cluster.definition, rules=cluster.best.rules)
     locked = _tied_to({group.name for group in cluster.groups if group.policy.locked_from_moving}, definition.rules)
-    kept_apart = _kept_apart(definition.rules)
     operations: list[op.Operation] = [op.Pause(name, drain=True) for name in names]
     operations += [op.Move(name, type=_MOVE_TYPES[kind]) for name, kind in kinds.items() if name not in locked]
     attacks = []
@@ -207,18 +204,8 @@ def _maintenance(cluster: ClusterView, number: int) -> list[Attack]:
         moved = [kinds[loss.group]] if loss.group else kinds.values()
         if MoveKind.QUICK in moved:  # saving a VM takes as long as its memory needs
             loss = replace(loss, impact=FaultImpact.LASTING)
-        may_be_forbidden = isinstance(operation, op.Move) and operation.vm in kept_apart
-        attacks.append(Attack(request, loss, cluster=number, may_be_forbidden=may_be_forbidden))
+        attacks.append(Attack(request, loss, cluster=number))
     return attacks
-
-
-def _kept_apart(rules: Sequence[AffinityRule]) -> set[str]:
-    """Return the groups whose moves a hard rule forbids while another group is in the way."""
-    members: set[str] = set()
-    for rule in rules:
-        if not rule.soft and rule.kind is not RuleKind.SAME_NODE:
-            members.update(rule.groups)
-    return _tied_to(members, rules)
 
 
 def _tied_to(groups: Collection[str], rules: Sequence[AffinityRule]) -> set[str]:

@@ -40,7 +40,6 @@ from .opening import Opening
 
 USUAL_SECONDS: Final = 120.0
 KNOWN_WEAKNESS: Final = "`hvc assess` finds a weakness there"
-HARD_RULE: Final = "a hard affinity rule may forbid it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,9 +88,7 @@ class ChaosPlan:
 
 
 def _with_known_risk(attack: Attack, spared: Collection[str]) -> Attack:
-    """Return an attack as risky if the design forbids it, or if it can take away the target of a weakness."""
-    if attack.may_be_forbidden:
-        return replace(attack, risk=HARD_RULE)
+    """Return an attack as risky if it can do harm, and it can take away the target of a weakness."""
     is_harmless = attack.loss.impact is FaultImpact.NONE and not attack.loss.witness
     hits_weakness = any(name in spared for name in (attack.target, *attack.rivals))
     return attack if is_harmless or not hits_weakness else replace(attack, risk=KNOWN_WEAKNESS)

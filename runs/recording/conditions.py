@@ -17,7 +17,7 @@ from model.links.carried import carried_faults
 from model.links.table import LinkKind, LinkRule
 from model.status.cluster_view import ClusterView, group_problem
 from model.status.health import LabState
-from model.status.view import GroupView
+from model.status.view import GroupView, RunPhase
 from runs.verdict.records import GroupCondition
 
 from .limits import REQUEST_S
@@ -127,6 +127,21 @@ def _stop_ms(role: Role) -> int:
     return sum(resource.policy.pending_timeout_ms for resource in role.resources if resource.runs_program)
 
 
+def _making_way_us(cluster: ClusterView) -> dict[str, int]:
+    """Return how long it takes to save each VM that the cluster is stopping while another group waits for a host."""
+    if all(group.problem is None for group in cluster.groups):
+        return {}
+    times_us = {}
+    for role in cluster.definition.groups:
+        group = cluster.group(role.name)
+        if group is None or role.resources or not group.desired_online:
+            continue
+        run = cluster.run(group)
+        if run is not None and run.phase is RunPhase.STOPPING:
+            times_us[role.name] = saving_us(role, cluster.properties.time_scale)
+    return times_us
+
+
 class GroupConditions:
     """Computes the conditions of the groups in one view of a cluster, which must have quorum."""
 
@@ -135,6 +150,7 @@ class GroupConditions:
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
         self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
+        self._making_way_us = _making_way_us(cluster)
         volumes = () if cluster.best is None else cluster.best.volumes
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
@@ -143,13 +159,19 @@ class GroupConditions:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
         return GroupCondition(
             host=self._cluster.node_name(group.owner) if group.owner else "",
-            allowed_s=round(self._allowed_s(role, group.policy) + extra_s, 1),
+            allowed_s=round(self._allowed_s(role, group.policy) + self._displacement_us(group) / US_PER_S + extra_s, 1),
             wanted=group.desired_online and not group.paused,
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
             luns=role.luns,
             failback_s=round(self._failback_us(role, group.policy) / US_PER_S, 1),
         )
+
+    def _displacement_us(self, group: GroupView) -> int:
+        """Return the time to save and restore a VM that makes way, or for which a group waits for such a VM."""
+        if group.name in self._making_way_us:
+            return 2 * self._making_way_us[group.name]
+        return 0 if group.problem is None else max(self._making_way_us.values(), default=0)
 
     def _failback_us(self, role: Role, policy: Policy) -> int:
         kind = possible_move(self._cluster, failing_back_by(policy, self._properties))

@@ -19,7 +19,7 @@ from sim.world.network import BETWEEN_NODES
 
 from .cluster import ClusterChecker
 from .exemptions import ExcusingWorld, Exemption
-from .time_limits import MARGIN_DELAYS, longest_delay_us, recovery_us, takeover_us
+from .time_limits import MARGIN_DELAYS, longest_delay_us, recovery_us, takeover_us, timings_since
 
 
 class Disturbances:
@@ -142,6 +142,8 @@ class PartitionChecker:
                 self._since[side] = world.now
                 continue
             bound = takeover_us(world, since) + MARGIN_DELAYS * longest_delay_us(world, since)
+            if len(side) > 1:  # a leader on this side renews its followers' leases until its own has ended
+                bound = max(bound, *(timing.longest_quorum_loss for timing in timings_since(world, since)))
             if world.now - since > bound:
                 world.checker.cut_off(side, since, bound)
 

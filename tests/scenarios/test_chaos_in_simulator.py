@@ -359,7 +359,7 @@ def test_program_that_is_offline_or_not_applied_leaves_the_design_unknown() -> N
 
 
 def with_vm_in_the_way() -> Lab:
-    """Return a sound design in which V1 can leave H1 only if V2 leaves H2, for which V2 is saved."""
+    """Return a design in which V1 can leave H1 only if V2 leaves H2, for which V2 is saved."""
     rule = '[[affinity]]\nname = "apart"\nkind = "different-node"\ngroups = ["V1", "V2"]'
     vms = [f'{ON_H1}, possible_owners = ["H1", "H2"]', 'owner = "H2", memory_mb = 8192']
     properties = "[properties]\nworkgroup = true\nResiliencyDefaultPeriod = 0"
@@ -370,9 +370,15 @@ def with_vm_in_the_way() -> Lab:
 def test_move_that_a_hard_rule_forbids_fails_only_a_run_that_asks_for_it() -> None:
     chosen = simulated_chaos(with_vm_in_the_way(), replace(SHORT, kinds=("move",), targets=("V1",)))
     assert [check.name for check in chosen.problems if check.outcome is FAILED] == [MAINTENANCE]
-    default = simulated_chaos(with_vm_in_the_way(), replace(SHORT, seconds=1200))
-    assert default.problems == []
-    assert "move" not in {fault.began.kind for fault in default.timeline.faults.values()}
+    accepting = replace(with_vm_in_the_way(), accepted_failures=("host H1", "drain H1"))
+    assert simulated_chaos(accepting, replace(SHORT, seconds=1200)).problems == []
+
+
+@pytest.mark.search
+def test_failover_may_wait_until_the_vm_in_its_way_is_saved() -> None:
+    verdict = simulated_chaos(with_vm_in_the_way(), replace(SHORT, kinds=("kill",), targets=("H1",)))
+    assert max(gap.seconds for gap in verdict.timeline.clients["V1"].all_gaps) > 80
+    assert verdict.problems == []
 
 
 @pytest.mark.search
@@ -381,3 +387,12 @@ def test_crash_of_a_vm_accounts_for_the_outage_of_one_that_makes_way() -> None:
     verdict = simulated_chaos(with_vm_in_the_way(), plan)
     assert verdict.timeline.clients["V2"].all_gaps
     assert verdict.problems == []
+
+
+@pytest.mark.search
+def test_sites_with_a_long_heartbeat_threshold_are_assessed() -> None:
+    hosts = ['site = "East"'] * 2 + ['site = "West"'] * 2
+    vms = [f'owner = "H{number}"' for number in range(1, 5)]
+    properties = "[properties]\nSameSubnetThreshold = 40\nResiliencyDefaultPeriod = 0"
+    lab = design(hosts, vms, TWO_PATHS + '\nsites = ["East", "West"]', properties, profile="ws2019")
+    assert "link East-West" not in [failure.name for failure in assessed_design(LabForm(lab)).weaknesses]
