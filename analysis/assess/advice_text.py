@@ -11,7 +11,7 @@ from model.formats.wording import format_duration
 
 from .advice import Advice, AdviceStep
 from .harm import Difference
-from .headline import headline, loses_disks, name_cases, unavoidable
+from .headline import headline, loses_clients, loses_disks, name_cases, unavoidable
 from .result import CaseResult, Verdict, VmFate
 from .rows import worst_of
 
@@ -91,7 +91,12 @@ def closing_remarks(advice: Advice) -> Iterator[str]:
             f"Failover cannot make up for {name_cases(networks)}, because the network fails on every host. Connect the "
             "hosts to two switches with a team (New-VMSwitch -EnableEmbeddedTeaming). Teams are not assessed."
         )
-    if others:
+    if carriers := list(filter(loses_clients, others)):
+        yield (
+            f"VMs lose their only way to their clients with {name_cases(carriers)}. "
+            "Add their network to `carries` of a second cluster network, on another adapter."
+        )
+    if others := [result for result in others if result not in carriers]:
         yield f"No worthwhile change was found for {name_cases(others)}."
     if not advice.complete:
         yield "The search reached its limit. Apply these changes, then assess the cluster again."

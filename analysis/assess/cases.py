@@ -97,6 +97,12 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
         yield FailureKind.DRAIN, host, [Submit(op.Pause(host, drain=True))]
 
 
+def cuts_vm_network(lab: Lab, case: FailureCase) -> bool:
+    """Return True if a part of a case is the failure of a VM network on every host."""
+    targets = {part.target for part in case.parts if part.kind is FailureKind.NETWORK}
+    return bool(targets) and not targets.isdisjoint(lab.definition("").networks)
+
+
 def _domain_failures(cluster: ClusterDefinition) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
     known = domains(cluster)
     sites = [name for name in known if name.startswith(SITE)]

@@ -20,7 +20,7 @@ from sim.faults.run_seed import infrequent_gc
 
 from .any_placement import AnyPlacement
 from .assumptions import may_lack_facts, qualify, unsimulated_keys
-from .cases import cases_of, catalogue_of, catalogue_of_case
+from .cases import cases_of, catalogue_of, catalogue_of_case, cuts_vm_network
 from .conditions import stages_of
 from .damage import NeedsSimulation
 from .failover import Failovers
@@ -121,7 +121,7 @@ class Assessor:
             result = replace(result, not_assessed=(GUESTS_MAY_MEET,))
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))
-        return qualify(self._lab, result)
+        return qualify(self._lab, replace(result, cuts_vm_network=cuts_vm_network(self._lab, case)))
 
     def scope_of(self, results: Iterable[CaseResult]) -> PlacementScope | None:
         """Return the placements for which the survived ones of this assessor's `results` hold, or None without any."""

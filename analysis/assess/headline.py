@@ -9,7 +9,7 @@ from typing import Final
 from model.formats.counts import count
 from model.formats.wording import listed
 
-from .result import ADAPTER, Assessment, CaseResult, DownReason, FailureKind, PlacementScope
+from .result import Assessment, CaseResult, DownReason, FailureKind, PlacementScope
 
 _SCOPES: Final = {
     PlacementScope.ANY: '"Survives" holds wherever the VMs run before the failure, not only where they are today.',
@@ -38,11 +38,14 @@ def loses_disks(result: CaseResult) -> bool:
     return FailureKind.VOLUME in kinds and any(vm.reason is DownReason.STORAGE for vm in worst.vms)
 
 
+def loses_clients(result: CaseResult) -> bool:
+    """Return True if a VM is down because it has lost its network."""
+    return any(vm.reason is DownReason.NETWORK for vm in result.worst.vms)
+
+
 def unavoidable(result: CaseResult) -> bool:
     """Return True if no cluster survives a case, because VMs lose their disks, or their network on every host."""
-    targets = [part.target for part in result.case.parts if part.kind is FailureKind.NETWORK]
-    network = any(not target.startswith(ADAPTER) for target in targets)  # a second cable would save an adapter
-    return loses_disks(result) or (network and any(vm.reason is DownReason.NETWORK for vm in result.worst.vms))
+    return loses_disks(result) or (result.cuts_vm_network and loses_clients(result))
 
 
 def score_of(assessment: Assessment) -> Score:

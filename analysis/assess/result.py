@@ -296,6 +296,7 @@ class CaseResult:
         variants: The other outcomes that were found. Each has the losses of one of `outcomes`, but may use other hosts.
         not_assessed: Sentences that say what is missing for a verdict. With any, the outcomes are not guaranteed.
         assumptions: Sentences that state the unconfirmed assumptions on which this verdict rests.
+        cuts_vm_network: A VM network itself fails, and not only a cluster network or an adapter under it.
     """
 
     case: FailureCase
@@ -303,6 +304,7 @@ class CaseResult:
     variants: tuple[CaseOutcome, ...] = ()
     not_assessed: tuple[str, ...] = ()
     assumptions: tuple[str, ...] = ()
+    cuts_vm_network: bool = False
 
     @staticmethod
     def of(case: FailureCase, outcomes: Iterable[CaseOutcome]) -> CaseResult:

@@ -77,6 +77,7 @@ class ResourceView(Value):
     state: ResourceState
     depends: str = ""
     problem: ProblemView | None = None  # set only on the group's owner
+    stopped: bool = False  # an operator has taken this resource of a role offline, or one that it needs
 
 
 class StorageMoveView(Value):

@@ -296,6 +296,7 @@ def _resources(
             ResourceView(f"{machine} {name}", machine, state, f"[{configuration} {name}]"),
         )
     states = {resource.name: resource.state for resource in group.resources}
+    stopped = group.stopped_resources()
     return (
         *disks,
         *(
@@ -305,6 +306,7 @@ def _resources(
                 states.get(resource.name, state),
                 resource.depends,
                 problems.get(resource.name),
+                stopped=resource.name in stopped,
             )
             for resource in group.definition.resources
         ),

@@ -183,7 +183,7 @@ class FaultWatcher:
                 group = snapshot.group(followed.role.name)
                 condition = cluster.conditions.get(followed.client)
                 if group is not None and condition is not None and not condition.wanted:
-                    yield stopped_group(followed, self._recorder.timeline, is_paused=group.paused)
+                    yield stopped_group(followed, group, self._recorder.timeline)
 
     async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""
@@ -241,6 +241,7 @@ class FaultWatcher:
             client=fault.client,
             onset_s=self._onset_s,
             lun=fault.lun,
+            scope=fault.scope,
             is_earlier=is_earlier,
             lasts_s=fault.lasts_s,
             age_s=age_s,

@@ -65,7 +65,7 @@ class RecordedCluster:
                 group = cluster.group(followed.role.name)
                 if group is None:
                     continue
-                condition = conditions.of(followed.role, group, extra_s=extra_s(group.name))
+                condition = conditions.of(followed, group, extra_s=extra_s(group.name))
                 if condition != self.conditions.get(followed.client):
                     changed[followed.client] = condition
         self.conditions |= changed

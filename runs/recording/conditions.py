@@ -20,6 +20,7 @@ from model.status.health import LabState
 from model.status.view import GroupView, RunPhase
 from runs.verdict.records import GroupCondition
 
+from .groups import FollowedGroup
 from .limits import REQUEST_S
 
 MARGIN_S: Final = 2 * REQUEST_S
@@ -152,19 +153,24 @@ class GroupConditions:
         self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
         self._making_way_us = _making_way_us(cluster)
         volumes = () if cluster.best is None else cluster.best.volumes
+        self._coordinators = {volume.lun: volume.coordinator for volume in volumes if volume.coordinator}
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
         self._stranded = {found.group: found.reason for found in cluster.stranded if not found.lost_target}
 
-    def of(self, role: Role, group: GroupView, *, extra_s: float) -> GroupCondition:
+    def of(self, followed: FollowedGroup, group: GroupView, *, extra_s: float) -> GroupCondition:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
+        role = followed.role
+        coordinators = {self._coordinators[lun] for lun in role.luns if lun in self._coordinators}
         return GroupCondition(
             host=self._cluster.node_name(group.owner) if group.owner else "",
             allowed_s=round(self._allowed_s(role, group.policy) + self._displacement_us(group) / US_PER_S + extra_s, 1),
-            wanted=group.desired_online and not group.paused,
+            wanted=followed.is_wanted(group),
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
             luns=role.luns,
             failback_s=round(self._failback_us(role, group.policy) / US_PER_S, 1),
+            coordinators=tuple(map(self._cluster.node_name, sorted(coordinators))),
+            fencing_token=group.fencing_token,
         )
 
     def _displacement_us(self, group: GroupView) -> int:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.vocabulary import GroupState
 from model.status.cluster_view import ClusterView
+from model.status.view import GroupView
 from runs.verdict.records import ClientKind
 
 
@@ -39,6 +40,20 @@ class FollowedGroup:
 
     def __post_init__(self) -> None:
         self.first_name = self.role.name
+
+    @property
+    def is_disconnected(self) -> bool:
+        """Whether an operator has disconnected the VM's adapter since its client began."""
+        return self.kind.sends_requests and not self.role.vm.adapter_connected
+
+    def stopped_service(self, group: GroupView) -> str:
+        """Return the resource that serves the client if an operator has taken it offline, or ""."""
+        services = (resource for resource in group.resources if resource.type == self.role.service)
+        return next((resource.name for resource in services if resource.stopped), "")
+
+    def is_wanted(self, group: GroupView) -> bool:
+        """Return False if an operator keeps the group from serving its client."""
+        return group.desired_online and not (group.paused or self.is_disconnected or self.stopped_service(group))
 
 
 class FollowedGroups:

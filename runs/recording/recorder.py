@@ -188,6 +188,7 @@ class Recorder(ABC):
         onset_s: float | None = None,
         absent: tuple[str, ...] = (),
         lun: int | None = None,
+        scope: rec.HostScope | None = None,
         is_earlier: bool = False,
         lasts_s: float = 0.0,
         age_s: float = 0.0,
@@ -197,7 +198,7 @@ class Recorder(ABC):
         number = next(self._fault_numbers)
         text = self._graceful_ends.pop(text, text)
         began = rec.FaultBegan(
-            number, kind, text, impact, client, survivable, onset_s, absent, lun, is_earlier, at_s=at_s
+            number, kind, text, impact, client, survivable, onset_s, absent, lun, is_earlier, scope, at_s=at_s
         )
         self.history.add(began)
         if lasts_s:
@@ -470,7 +471,8 @@ class Recorder(ABC):
                 is_stopped = group.client not in expected and not self.timeline.is_left_offline(group.client)
                 if is_stopped and not has_failed_step:
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
-                    self.note(f"{group.client} was left offline or paused, so it need not serve at the end{broken}")
+                    state = "disconnected" if group.is_disconnected else "offline or paused"
+                    self.note(f"{group.client} was left {state}, so it need not serve at the end{broken}")
                 if group.role.name != group.first_name:
                     self.note(f"{group.client} was renamed to {group.role.name}, and appears here by its earlier name")
 

@@ -9,12 +9,14 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.links.names import describe_effect, describe_links
-from model.links.table import LinkRule
+from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import Action, Submit, describe_action
-from model.scenario.faults import Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
+from model.scenario.faults import CutLinks, DegradeLinks, Fault, FaultImpact, FreezeProcess, KillProcess, PauseGuests
 from model.scenario.link_changes import fault_of
 from model.status.cluster_view import ClusterView
+from model.status.view import GroupView
 from model.values import replace
+from runs.verdict.records import HostScope
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, RunTimeline
 
 from .groups import FollowedGroup
@@ -41,6 +43,18 @@ class VisibleFault:
     def of(cluster: ClusterDefinition, step: Action, text: str = "") -> VisibleFault:
         """Return the fault that a step causes. By default, its text is the step's."""
         return VisibleFault(step.category, text or describe_action(step), step.takes_away(cluster).impact, step)
+
+    @property
+    def scope(self) -> HostScope | None:
+        """The node, if this is a fault of its process or of its links."""
+        step = self.step
+        if isinstance(step, KillProcess | FreezeProcess) and step.nodes():
+            return HostScope(step.target)
+        if isinstance(step, CutLinks | DegradeLinks):
+            kinds = {link.partition(":")[0] for link in step.links}
+            if kinds.isdisjoint((LinkKind.ROUTE.value, LinkKind.PEERS.value)):  # those have a node at each end
+                return HostScope(step.target, vm_networks_only=kinds == {LinkKind.NETWORK.value})
+        return None
 
     def is_ended_by(self, other: VisibleFault) -> bool:
         """Return True if this fault froze the process that `other` has killed."""
@@ -84,11 +98,20 @@ def volume_faults(cluster: ClusterView, *, undersized: bool = False) -> Iterator
             yield VisibleFault(offline.category, text, FaultImpact.LASTING, offline, lun=volume.lun)
 
 
-def stopped_group(group: FollowedGroup, timeline: RunTimeline, *, is_paused: bool) -> VisibleFault:
-    """Return the fault for a group that is to stay offline or paused. A renaming keeps its text."""
-    if timeline.is_left_offline(group.client):  # no operator has done that
-        return VisibleFault(LEFT_OFFLINE, f"{group.client} stays offline", FaultImpact.LASTING, client=group.client)
-    name = group.role.name
-    step = PauseGuests((name,)) if is_paused else Submit(op.Offline(name, "group"), retry=True)
-    text = describe_action(PauseGuests((group.client,))) if is_paused else f"take {group.client} offline"
-    return VisibleFault(step.category, text, FaultImpact.LASTING, step, group.client)
+def stopped_group(group: FollowedGroup, view: GroupView | None, timeline: RunTimeline) -> VisibleFault:
+    """Return the fault for a group that is kept from serving. A renaming keeps its text."""
+    client = group.client
+    if timeline.is_left_offline(client):  # no operator has done that
+        return VisibleFault(LEFT_OFFLINE, f"{client} stays offline", FaultImpact.LASTING, client=client)
+    step: Action = Submit(op.Offline(group.role.name, "group"), retry=True)
+    text = f"take {client} offline"
+    if view is not None and view.paused:
+        step = PauseGuests((group.role.name,))
+        text = describe_action(PauseGuests((client,)))
+    elif view is not None and view.desired_online:
+        if group.is_disconnected:
+            return VisibleFault("disconnect", f"disconnect the adapter of {client}", FaultImpact.LASTING, client=client)
+        if service := group.stopped_service(view):
+            step = Submit(op.Offline(service, "resource"), retry=True)
+            text = f"take the service of {client} offline"
+    return VisibleFault(step.category, text, FaultImpact.LASTING, step, client)

@@ -258,7 +258,7 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
                 continue
             text = f"{_describe(timeline, client, gap)}, and no fault accounts for {format_seconds(unexplained_s)}"
             remedy = (
-                "a watch does not see faults inside a VM, such as those of `hvc break`; "
+                "a watch does not record every operation, nor what a guest does to itself; "
                 f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
             )
             problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
@@ -302,7 +302,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
         began = fault.began
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
-        if is_harmless or fault.refused or not timeline.can_affect(began, client):
+        if is_harmless or fault.refused or not timeline.can_cause(began, client, gap):
             continue
         reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s + failback_s))
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s

@@ -87,6 +87,7 @@ class FailoverTracker:
         self.quorum = True
         self.broken: set[str] = set()
         """The clients whose VMs have an injected fault of their own."""
+        self._changes: defaultdict[str, list[tuple[float, GroupCondition]]] = defaultdict(list)
         self._frozen: dict[str, set[str]] = {}  # the clients whose groups each host had when it froze
         self._down_before: set[str] = set()
         """The clients whose groups could not start even while no host was lost. No failover would help them."""
@@ -94,6 +95,12 @@ class FailoverTracker:
     def frozen_owners(self, client: str) -> list[str]:
         """Return the hosts that are frozen now, and that had a client's group when they froze."""
         return [host for host, clients in self._frozen.items() if client in clients]
+
+    def conditions_during(self, client: str, period: Gap) -> list[GroupCondition]:
+        """Return the conditions that a client's group had in a period."""
+        changes = self._changes[client]
+        before = [condition for at_s, condition in changes if at_s <= period.begin_s]
+        return before[-1:] + [condition for at_s, condition in changes if period.begin_s < at_s <= period.end_s]
 
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
@@ -124,6 +131,8 @@ class FailoverTracker:
         self.group_wait_s = seen.group_wait_s
         self.quorum = seen.quorum
         self._follow_freezes(seen)
+        for client, condition in seen.groups.items():
+            self._changes[client].append((seen.at_s, condition))
         earlier = self.conditions
         self.conditions = earlier | seen.groups
         self.first_conditions = seen.groups | self.first_conditions

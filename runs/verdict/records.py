@@ -276,6 +276,13 @@ class ConsoleRead(_Record):
 # Faults
 
 
+class HostScope(Value, omit_defaults=True):
+    """The one node that a fault has hit, and whether it has hit only the links between its VMs and their clients."""
+
+    host: str
+    vm_networks_only: bool = False
+
+
 class FaultBegan(_Record):
     """A fault or a maintenance operation, which affects only `client`, or the disks on `lun`, if that is set.
 
@@ -295,6 +302,7 @@ class FaultBegan(_Record):
     lun: int | None = None
     is_earlier: bool = False
     """It was in force when the run began, so it is no test of the run's."""
+    scope: HostScope | None = None
 
 
 class FaultsPlanned(_Record):
@@ -407,11 +415,13 @@ class GroupCondition(Value, omit_defaults=True):
     Attributes:
         host: Its owner, or "".
         allowed_s: How long its policies and the lab's timers let a failover take.
-        wanted: False if an operator has taken it offline or paused it.
+        wanted: False if an operator has taken it or its service offline, paused it, or disconnected its adapter.
         stranded: Why it has nowhere to fail over, even if all other nodes work.
         obstacle: Why the cluster cannot start it now.
         luns: The LUNs that hold its disks.
         failback_s: How long a failback takes it down, because it is saved and restored for that.
+        coordinators: The hosts that coordinate its shared volumes.
+        fencing_token: It changes whenever the cluster starts the group.
     """
 
     host: str
@@ -421,6 +431,8 @@ class GroupCondition(Value, omit_defaults=True):
     obstacle: str = ""
     luns: tuple[int, ...] = ()
     failback_s: float = 0.0
+    coordinators: tuple[str, ...] = ()
+    fencing_token: int = 0
 
 
 class ClusterObserved(_Record):

@@ -396,16 +396,43 @@ class RunTimeline:
         """Return False if a fault is confined to another group, or to a LUN that the client's group does not need."""
         if fault.client not in ("", client):
             return False
-        hosts = self.clusters.get(rec.HOSTS)
-        if fault.lun is None or hosts is None or client not in hosts.used_luns:
+        if fault.lun is None or self._may_need_other_vms(client):
             return True
-        # A real VM may need another VM, as the roles of a guest cluster do.
-        return self.clients[client].kind is not rec.ClientKind.WRITER or fault.lun in hosts.used_luns[client]
+        return fault.lun in self.clusters[rec.HOSTS].used_luns[client]
+
+    def _may_need_other_vms(self, client: str) -> bool:
+        """Return False for a built-in VM or service of the hosts, and True for a real VM or a guest cluster's role."""
+        hosts = self.clusters.get(rec.HOSTS)
+        return hosts is None or client not in hosts.used_luns or self.clients[client].kind is not rec.ClientKind.WRITER
+
+    def can_cause(self, fault: rec.FaultBegan, client: str, gap: Gap) -> bool:
+        """Return True if a fault `can_affect` a client, unless it has hit a host on which the gap did not depend."""
+        if not self.can_affect(fault, client):
+            return False
+        if fault.scope is None or self._may_need_other_vms(client):
+            return True
+        around = Gap(gap.begin_s - NOTICE_S, gap.end_s + NOTICE_S)
+        conditions = self.clusters[rec.HOSTS].conditions_during(client, around)
+        if any(condition.host == fault.scope.host for condition in conditions):
+            return True
+        if fault.scope.vm_networks_only:
+            return False
+        if any(fault.scope.host in condition.coordinators for condition in conditions):
+            return True
+        return gap == self.clients[client].open_gap or self._has_needed_cluster(client, around)
+
+    def _has_needed_cluster(self, client: str, period: Gap) -> bool:
+        """Return True if a group of the hosts has waited for a decision or for quorum, which any host can delay."""
+        hosts = self.clusters[rec.HOSTS]
+        owed = [failover.period for failover in hosts.failovers if failover.client == client]
+        if period.covered_s(hosts.blocked + owed):
+            return True
+        return len({condition.fencing_token for condition in hosts.conditions_during(client, period)}) > 1
 
     def causes(self, client: str, gap: Gap) -> list[FaultPeriod]:
         """Return the faults to blame for a gap. Those that were repaired before it count only if there is no other."""
         started = (fault for fault in self.faults_during(gap) if not fault.refused)
-        during = [fault for fault in started if self.can_affect(fault.began, client)]
+        during = [fault for fault in started if self.can_cause(fault.began, client, gap)]
         roots = [fault for fault in during if not self._is_consequence(fault.began)] or during
         in_force = [fault for fault in roots if fault.repaired_s >= gap.begin_s - NOTICE_S]
         suspects = in_force or roots
@@ -430,8 +457,14 @@ class RunTimeline:
         """Return the longest gap of any client during a fault and, until another is in force, the recovery."""
         later = (other.began.at_s for other in self.root_faults() if other.repaired_s > fault.repaired_s)
         until_s = max(fault.repaired_s, min(later, default=math.inf) - NOTICE_S)
-        gaps = (gap for _, gap in self.downtimes() if gap.begin_s <= until_s and gap.covered_s([fault.period]))
-        return max((gap.seconds for gap in gaps), default=0.0)
+        longest_s = 0.0
+        for client, gap in self.downtimes():
+            if gap.begin_s <= until_s and gap.covered_s([fault.period]) and self._may_be_charged(fault, client, gap):
+                longest_s = max(longest_s, gap.seconds)
+        return longest_s
+
+    def _may_be_charged(self, fault: FaultPeriod, client: str, gap: Gap) -> bool:
+        return self._may_need_other_vms(client) or self.can_cause(fault.began, client, gap)
 
     def downtime_by_kind(self) -> list[KindDowntime]:
         """Return a row for each kind of fault, worst first. Gaps outside all faults get the row NO_FAULT."""
@@ -441,7 +474,11 @@ class RunTimeline:
         rows = []
         for kind, times in by_kind.items():
             rows.append(KindDowntime(kind, len(times), sum(map(bool, times)), statistics.median(times), max(times)))
-        if others := [gap.seconds for _, gap in self.downtimes() if not self.faults_during(gap)]:
+        others = []
+        for client, gap in self.downtimes():
+            if not any(self._may_be_charged(fault, client, gap) for fault in self.faults_during(gap)):
+                others.append(gap.seconds)
+        if others:
             rows.append(KindDowntime(NO_FAULT, 0, len(others), statistics.median(others), max(others)))
         return sorted(rows, key=lambda row: (-row.longest_s, row.kind))
 

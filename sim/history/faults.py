@@ -33,7 +33,7 @@ def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized:
         condition = cluster.conditions.get(followed.client)
         if condition is not None and not condition.wanted:
             group = cluster.state.cluster.group(followed.role.name)
-            yield stopped_group(followed, timeline, is_paused=group is not None and group.paused)
+            yield stopped_group(followed, group, timeline)
 
 
 def seen_broken(cluster: RecordedWorld) -> Iterator[str]:

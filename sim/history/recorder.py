@@ -169,6 +169,7 @@ class SimulatedRecorder(Recorder):
                     client=fault.client,
                     onset_s=longest_s,
                     lun=fault.lun,
+                    scope=fault.scope,
                     lasts_s=fault.lasts_s,
                 )
                 self._in_force[text] = number

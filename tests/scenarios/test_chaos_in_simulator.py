@@ -55,6 +55,16 @@ SHORT = ChaosPlan(seconds=30, seed=1, criteria=Criteria())
 DEFECTS = {
     "two hosts without a witness": (design(["", ""], [ON_H1], TWO_PATHS), "host H1"),
     "one storage path": (design(["", ""], [ON_H1], DISK), "path A"),
+    "VM network on one cluster network": (
+        design(
+            ["", ""],
+            [f'{ON_H1}, network = "P"'],
+            DISK,
+            TWO_PATHS,
+            '[[cluster_network]]\nname = "LAN"\ncarries = ["network:P"]\n[[cluster_network]]\nname = "HB"',
+        ),
+        "network LAN",
+    ),
     "witness in one of two sites": (
         design(
             ['site = "East"', 'site = "West"'],

@@ -16,7 +16,7 @@ from model.cluster.definition import (
     NodeDefinition,
     Role,
 )
-from model.cluster.dependencies import resource_names
+from model.cluster.dependencies import is_satisfied, resource_names
 from model.cluster.holds import DiskHold
 from model.cluster.policy import AffinityRule, GroupSet, Priority
 from model.cluster.properties import Changes
@@ -394,6 +394,19 @@ class Group(Value):
             definition=replace(self.definition, resources=resources, settings=settings),
             resources=tuple(replace(status, edition=self.edition + 1) for status in statuses),
         )
+
+    def stopped_resources(self) -> set[str]:
+        """Return the resources that an operator has taken offline, and those that cannot run without them."""
+        stopped: set[str] = set()
+        further = {resource.name for resource in self.resources if not resource.wanted}
+        while further:
+            stopped |= further
+            further = set()
+            for resource in self.definition.resources:
+                needs = resource.needs()
+                if resource.name not in stopped and not is_satisfied(needs, set(resource_names(needs)) - stopped):
+                    further.add(resource.name)
+        return stopped
 
     def _with_providers(self, name: str) -> set[str]:
         needs = {resource.name: resource_names(resource.needs()) for resource in self.definition.resources}

@@ -809,11 +809,13 @@ class ResourceView(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     DEPENDS_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    STOPPED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     type: _builtins.str
     state: _builtins.str
     """One of: ONLINE, OFFLINE, FAILED, ONLINE_PENDING, OFFLINE_PENDING."""
     depends: _builtins.str
+    stopped: _builtins.bool
     @_builtins.property
     def problem(self) -> Global___ProblemView: ...
     def __init__(
@@ -824,10 +826,11 @@ class ResourceView(_message.Message):
         state: _builtins.str = ...,
         depends: _builtins.str = ...,
         problem: Global___ProblemView | None = ...,
+        stopped: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "problem", b"problem"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "depends", b"depends", "name", b"name", "problem", b"problem", "state", b"state", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "depends", b"depends", "name", b"name", "problem", b"problem", "state", b"state", "stopped", b"stopped", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__problem: _TypeAlias = _typing.Literal["problem"]  # noqa: Y015
     _WhichOneofArgType__problem: _TypeAlias = _typing.Literal["_problem", b"_problem"]  # noqa: Y015

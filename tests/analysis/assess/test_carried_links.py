@@ -43,6 +43,7 @@ def test_role_is_down_with_the_network_of_its_address() -> None:
     assert result("network Public", more=ROLE).worst.vms_down == ("Shop",)
 
 
-def test_loss_of_a_single_cable_counts_against_the_design() -> None:
-    lost = result("network adapter NIC", '"network"')
+@pytest.mark.parametrize("failure", ["network adapter NIC", "network Public"])
+def test_only_way_to_a_vm_network_counts_against_the_design(failure: str) -> None:
+    lost = result(failure, '"network"')
     assert (lost.worst.vms_down, unavoidable(lost)) == (("Web",), False)

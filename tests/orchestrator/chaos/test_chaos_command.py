@@ -317,7 +317,7 @@ def test_migration_that_outlasts_its_request_has_not_failed(tmp_path: Path, kind
 def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> None:
     lab.ok("move", "D1", "HyperV-2")
     lab.ok("set", "group", "D1", "preferred=HyperV-2", "possible=HyperV-2")
-    found = failures(lab, "--watch", "--workload=hvc kill HyperV-2; sleep 30; hvc start HyperV-2")
+    found = failures(lab, "--watch", f"--workload={PROGRAM} kill HyperV-2; sleep 30; {PROGRAM} start HyperV-2")
     assert list(found) == [FAILS_OVER]
 
 

@@ -48,6 +48,14 @@ pending_timeout_ms = 600000
 deadlock_timeout_ms = 250000
 properties = {{ script_file = "{folder}/role.py" }}
 """
+NAMED_DATABASE = """
+type = "Database"
+depends = "[Name]"
+
+[[group.resource]]
+name = "Name"
+type = "Network Name"
+"""
 HANGING_SCRIPT = """
 import pathlib, time
 lock = pathlib.Path(__file__).with_name("lock")
@@ -77,6 +85,7 @@ while :; do sleep 0.2; done
 EXCLUSIVE_PROGRAM = "exec 9>lock; flock --nonblock 9 && exec sleep 3600"
 AFTER_ITS_CRASH = "(after kill HV-3)"
 SHORT_RUN = ("--minutes=0.001", "--seed=2")
+WATCHED_CRASH = ("--watch", f"--workload={PROGRAM} kill HV-3; sleep 8; {PROGRAM} start HV-3")
 
 
 def attack(folder: Path, resource: str, *options: str) -> tuple[int, dict[str, Any]]:
@@ -106,7 +115,7 @@ def failed_checks(folder: Path, resource: str, *options: str) -> dict[str, str]:
     return failed
 
 
-@pytest.mark.parametrize("options", [SHORT_RUN, ("--watch", "--workload=hvc kill HV-3; sleep 8; hvc start HV-3")])
+@pytest.mark.parametrize("options", [SHORT_RUN, WATCHED_CRASH])
 def test_program_that_keeps_exiting_after_a_crash_fails_the_run(tmp_path: Path, options: tuple[str, ...]) -> None:
     (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="true"))
     failed = failed_checks(tmp_path, APPLICATION, "--max-recovery=20", *options)
@@ -166,3 +175,12 @@ def test_crash_loop_that_ends_in_time_counts_as_downtime(tmp_path: Path) -> None
     status, verdict = attack(tmp_path, APPLICATION, "--max-downtime=18", "--max-recovery=90", *SHORT_RUN)
     assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [DOWNTIME])
     assert max(verdict["clients"]["Shop"]["gaps_s"]) >= 8 * 3
+
+
+def test_watch_expects_no_failover_to_undo_what_an_operator_has_stopped(tmp_path: Path) -> None:
+    stops = "hvc move A HV-3; hvc set vm A adapter_connected=false; hvc offline Name"
+    starts = "hvc set vm A adapter_connected=true; hvc online Program"
+    script = f"set -e; {stops}; hvc kill HV-3; sleep 30; hvc start HV-3; {starts}".replace("hvc ", f"{PROGRAM} ")
+    status, verdict = attack(tmp_path, NAMED_DATABASE, "--watch", f"--workload={script}")
+    assert status == Exit.OK
+    assert sorted(fault["kind"] for fault in verdict["faults"]) == ["disconnect", "kill", "offline"]

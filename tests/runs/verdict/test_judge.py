@@ -19,7 +19,7 @@ from runs.verdict.conduct import REPLAYED, TESTED
 from runs.verdict.design import MAINTENANCE
 from runs.verdict.history import HistoryFile, read_history
 from runs.verdict.judge import judge
-from runs.verdict.timeline import GUEST_NODE, OWN_NETWORK, RunTimeline
+from runs.verdict.timeline import GUEST_NODE, NO_FAULT, OWN_NETWORK, RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS, compare_writes
 from tests.runs.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
@@ -201,6 +201,32 @@ def test_collision_with_a_frozen_instance_excuses_only_that_role_and_no_lost_wri
     run.add(rec.ProgramsChecked((), ("it keeps failing",), "D1"))
     run.disk.pop()
     assert run.problems() == {PROGRAMS_LAST: outcome, NO_LOSS: "failed"}
+
+
+@pytest.mark.parametrize(
+    ("scope", "restarts", "is_cause"),
+    [
+        (rec.HostScope("HV1", vm_networks_only=True), 0, True),
+        (rec.HostScope("Coordinator"), 0, True),
+        (rec.HostScope("Coordinator", vm_networks_only=True), 1, False),
+        (rec.HostScope("Idle"), 0, False),
+        (rec.HostScope("Idle"), 1, True),
+    ],
+)
+def test_fault_of_one_host_accounts_only_for_gaps_that_depend_on_it(
+    scope: rec.HostScope, restarts: int, is_cause: bool
+) -> None:
+    run = ImaginedRun(WATCH)
+    run.condition = replace(run.condition, coordinators=("Coordinator",))
+    run.observe()
+    run.serve()
+    run.add(rec.FaultBegan(1, "degrade", "a slow link", FaultImpact.LASTING, scope=scope))
+    run.down(12)
+    run.condition = replace(run.condition, fencing_token=restarts)
+    run.observe()
+    run.serve()
+    assert run.problems() == ({} if is_cause else {ACCOUNTED: "failed"})
+    assert RunTimeline(run.records).downtime_by_kind()[0].kind == ("degrade" if is_cause else NO_FAULT)
 
 
 def test_drain_from_which_the_lab_does_not_recover_has_not_succeeded() -> None:
