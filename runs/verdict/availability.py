@@ -298,7 +298,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     failback_s = cluster.conditions[client].failback_s
     blocked = [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
     failovers = [failover for failover in cluster.failovers if failover.client == client]
-    periods = []
+    periods = [period for period in blocked if _is_late_effect(timeline, period.begin_s)]
     for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
         began = fault.began
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
@@ -321,6 +321,20 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
         consequences = [period for period in blocked + owed if reach.begin_s <= period.begin_s <= reach.end_s]
         periods += [Gap(period.begin_s, min(period.end_s, fault.recovered_s)) for period in consequences]
     return periods
+
+
+def _is_late_effect(timeline: RunTimeline, at_s: float) -> bool:
+    """Return True if quorum may have been lost at this time to a short fault, from which the lab seemed to recover.
+
+    A lease that such a fault has kept from being renewed expires only after the repair.
+    """
+    for fault in timeline.faults.values():
+        began = fault.began
+        if began.impact is FaultImpact.NONE or began.client or began.onset_s is None:
+            continue
+        if fault.recovered_s <= at_s <= began.at_s + began.onset_s:
+            return True
+    return False
 
 
 def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:

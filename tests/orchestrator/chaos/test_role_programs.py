@@ -26,7 +26,7 @@ node = [{{ name = "HV-1" }}, {{ name = "HV-2" }}, {{ name = "HV-3" }}]
 lun = [{{ id = 1, size = "16 MiB" }}, {{ id = 2, size = "1 GiB" }}, {{ id = 3, size = "64 MiB" }}]
 witness = {{ lun = 1 }}
 volume = [{{ name = "V1", lun = 2 }}]
-vm = [{{ name = "A", volume = "V1", owner = "HV-1" }}, {{ name = "B", volume = "V1", owner = "HV-1" }}]
+vm = [{{ name = "A", volume = "V1", owner = "HV-1", network = "P" }}, {{ name = "B", volume = "V1", owner = "HV-1" }}]
 
 [[group]]
 name = "Shop"

@@ -229,6 +229,20 @@ def test_fault_of_one_host_accounts_only_for_gaps_that_depend_on_it(
     assert RunTimeline(run.records).downtime_by_kind()[0].kind == ("degrade" if is_cause else NO_FAULT)
 
 
+@pytest.mark.parametrize(("after_s", "problems"), [(4, {}), (30, {ACCOUNTED: "failed"})])
+def test_short_fault_accounts_for_a_lease_that_expires_after_its_repair(after_s: int, problems: dict[str, str]) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.add(rec.FaultBegan(1, "degrade", "a lossy link", FaultImpact.LASTING, onset_s=20))
+    run.repair()
+    run.serve(after_s)
+    run.observe(quorum=False)
+    run.down(8)
+    run.observe()
+    run.serve()
+    assert run.problems() == problems
+
+
 def test_drain_from_which_the_lab_does_not_recover_has_not_succeeded() -> None:
     run = ImaginedRun(ATTACK)
     run.serve()
