@@ -228,6 +228,8 @@ def _of_placement(lab: Lab) -> Iterator[str]:
         "Only the lab file's settings tie a VM to a host. If a virtual TPM, an assigned device, a local path or a "
         "private switch does, set the VM's `possible` owners."
     )
+    if any(resource.can_collide for role in lab.roles for resource in role.resources):
+        yield "A role's program is taken to start on every possible owner, and its port to be free there."
     if any(node.rack or node.chassis for node in lab.nodes):
         yield "Failover prefers the same chassis, rack and site, in that order. Microsoft documents only sites."
     if lab.rules or lab.properties.cluster_enforced_anti_affinity:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.cluster.settings import CORE_GROUP
 from model.links.carried import lost_links
 from model.links.names import link_kind
 from model.links.table import LinkKind, LinkRule
@@ -18,6 +19,11 @@ from model.scenario.targets import BUS, WITNESS, TargetKind
 
 class NeedsSimulation(Exception):
     """Only the full simulation can tell what a fault does, for example one that cuts a single host off its storage."""
+
+
+def _changes_quorum(request: Submit) -> bool:
+    """Return True if a request changes the quorum mode, or takes the witness offline with its group."""
+    return isinstance(request.operation, op.SetQuorum) or request.operation == op.Offline(CORE_GROUP, "group")
 
 
 @dataclass(slots=True)
@@ -66,12 +72,12 @@ class ClusterDamage:
         return bool(left) and not left[0].adapter.bytes_per_s and not left[0].migration_bytes_per_s
 
     def _operation(self, action: Submit) -> list[Action]:
+        if _changes_quorum(action):
+            self.quorum_changed = True
+            return [action]
         match action.operation:
             case op.FillVolume():
                 self.full_volumes.add(action.operation.volume)
-            case op.SetQuorum():
-                self.quorum_changed = True
-                return [action]
             case op.Pause():
                 self.drains = self.drains or action.operation.drain
             case op.Offline() | op.Online():

@@ -235,12 +235,21 @@ def _group_problems(lab: LabState) -> Iterator[HealthProblem]:
         if name in paused and name not in hosts:
             yield _is(name, "Paused-Critical")
         elif text := _group_problem(lab, cluster.group(name), hosts.get(name, [])):
-            is_disconnected = text.endswith(NOT_CONNECTED)
-            remedy = " (connect it, or take the VM offline)" if is_disconnected else ""
-            yield HealthProblem(name, f"{name} {text}{remedy}", needs_operator=is_disconnected)
+            remedy = _operators_remedy(cluster.group(name), text)
+            yield HealthProblem(name, f"{name} {text}{remedy}", needs_operator=bool(remedy))
         if name in full:
             remedy = "restore an earlier checkpoint, or export the VM and restore it in a lab with a larger disk"
             yield HealthProblem(name, f"the disk of {name} is full ({remedy})", needs_operator=True)
+
+
+def _operators_remedy(group: GroupView | None, problem: str) -> str:
+    """Return what to do, in parentheses, if a group does not serve because an operator wants that, or ""."""
+    if problem.endswith(NOT_CONNECTED):
+        return " (connect it, or take the VM offline)"
+    if group is None or group.state is not GroupState.PARTIAL_ONLINE:
+        return ""
+    stopped = next((resource.name for resource in group.resources if resource.stopped), "")
+    return f" (run `hvc online {shlex.quote(stopped)} --kind resource`, or take the role offline)" if stopped else ""
 
 
 def _group_problem(lab: LabState, group: GroupView | None, hosts: list[int]) -> str:

@@ -173,7 +173,11 @@ def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Reco
         failures.append(design.hosts[hardest_host(design.hosts, hosts)])
     names = tuple(failure.name for failure in failures)
     accepted = tuple(failure.name for failure in design.accepted)
-    recorder.history.add(DesignAssessed(names, accepted, design.unknown, at_s=recorder.clock.now_s()))
+    unknown = design.unknown
+    # The lab's own votes are a second opinion. No random fault would end quorum, and so none would show this.
+    if not (unknown or design.weaknesses or accepted) and (flaws := recorder.timeline.began.flaws):
+        unknown = f"{flaws[0]}, although `hvc assess` finds no weakness"
+    recorder.history.add(DesignAssessed(names, accepted, unknown, at_s=recorder.clock.now_s()))
     for note in design.notes:
         recorder.note(note)
     return failures
@@ -182,12 +186,12 @@ def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Reco
 def _hosts_to_crash(
     design: AssessedDesign, survivable: Sequence[Attack], clusters: Sequence[ClusterView], recorder: Recorder
 ) -> list[str]:
-    """Return the hosts to kill after the opening, since no assessment knows if the user's programs survive a crash."""
-    hosts = hosts_with(clusters, lambda resource: resource.runs_program)
+    """Return the hosts to kill after the opening, since no assessment knows if a program or a port can fail over."""
+    hosts = hosts_with(clusters, lambda resource: resource.can_collide)
     # The design leaves out the hosts whose VMs do not fail over, such as those with only a guest node.
     may_fail = {attack.target for attack in survivable if attack.kind == "kill"}.union(design.hosts)
     for host in sorted(hosts - may_fail):
-        recorder.note(f"the programs of roles on {host} were not crashed, because the lab need not survive its loss")
+        recorder.note(f"the roles on {host} were not crashed, because the lab need not survive its loss")
     killed = hardest_host(design.hosts, clusters[HOSTS]) if design.hosts else ""
     return sorted((hosts & may_fail) - {killed})
 

@@ -41,8 +41,9 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
         reasons = [f"{fault.began.text}: {fault.no_effect}" for fault in timeline.faults.values() if fault.no_effect]
         text = summarize(["no fault took effect", *reasons], limit=2)
         return CheckResult(TESTED, INCONCLUSIVE, text, "choose other faults")
-    if timeline.facts:
-        return CheckResult(TESTED, PASSED, f"no fault was seen, but the nodes logged {count(timeline.facts, 'change')}")
+    if timeline.changes:
+        changes = count(timeline.changes, "change")
+        return CheckResult(TESTED, PASSED, f"no fault was seen, but the nodes logged {changes}")
     if failures := sum(stats.failures for stats in timeline.clients.values()):
         return CheckResult(TESTED, PASSED, f"no fault was seen, but {count(failures, 'request')} failed")
     return CheckResult(TESTED, INCONCLUSIVE, "nothing has happened to the lab", "check that your faults reach this lab")

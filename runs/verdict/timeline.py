@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
+from model.history.facts import FactKind
 from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
@@ -29,6 +30,19 @@ FAILBACK: Final = "failback"
 """The kind of fault for the moves with which a chaos run returns the groups to their first hosts."""
 OWN_NETWORK: Final = "own-network"
 """The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
+_ROUTINE_FACTS: Final = frozenset(
+    kind.name
+    for kind in (
+        FactKind.REQUEST_DONE,
+        FactKind.RESOURCE_ASKED,
+        FactKind.GROUP_REPORTED,
+        FactKind.VM_MOVE_FAILED,
+        FactKind.CHECKPOINT_FAILED,
+        FactKind.HEARTBEATS_MISSED,
+        FactKind.SNAPSHOT_TAKEN,
+    )
+)
+"""What a lab logs for a request that has changed nothing, or on its own on a busy machine."""
 
 
 @dataclass(slots=True)
@@ -107,7 +121,8 @@ class RunTimeline:
         self.consoles: dict[str, tuple[str, ...]] = {}
         self.notes: list[str] = []
         self.errors: list[str] = []
-        self.facts = 0
+        self.changes = 0
+        """The number of facts, without the `_ROUTINE_FACTS`."""
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
@@ -203,8 +218,9 @@ class RunTimeline:
             cluster.broken.discard(fault.began.client)
 
     def _fact(self, record: rec.FactLogged) -> None:
-        self.facts += 1
         fact = record.fact
+        if fact.kind not in _ROUTINE_FACTS:
+            self.changes += 1
         if fact.kind == "VM_ONLINE":
             at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))

@@ -9,6 +9,7 @@ from analysis.assess.chaos import assessed_design, simulated_chaos
 from analysis.assess.lab_forms import LabForm
 from analysis.assess.start_state import StartState
 from model import operations as op
+from model.cluster.settings import CORE_GROUP
 from model.errors import Failure
 from model.formats.wording import format_seconds
 from model.lab.lab import Lab
@@ -20,6 +21,7 @@ from model.scenario.replies import RequestReply
 from model.values import replace
 from orchestrator.waiting import RealClock
 from runs.chaos import attacker
+from runs.chaos.design import AssessedDesign
 from runs.chaos.plan import ChaosPlan
 from runs.recording.schedule import FaultSchedule
 from runs.scenario.lab import Injection
@@ -406,3 +408,27 @@ def test_sites_with_a_long_heartbeat_threshold_are_assessed() -> None:
     properties = "[properties]\nSameSubnetThreshold = 40\nResiliencyDefaultPeriod = 0"
     lab = design(hosts, vms, TWO_PATHS + '\nsites = ["East", "West"]', properties, profile="ws2019")
     assert "link East-West" not in [failure.name for failure in assessed_design(LabForm(lab)).weaknesses]
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("witness", [DISK, SHARE])
+@pytest.mark.parametrize(("hosts", "is_weak"), [(2, True), (3, False)])
+def test_witness_that_was_taken_offline_has_no_vote_in_the_assessment(witness: str, hosts: int, is_weak: bool) -> None:
+    lab = design([""] * hosts, ['owner = "H2"'], witness, TWO_PATHS)
+    start = StartState((Submit(op.Offline(CORE_GROUP, "group")),), "H1")
+    weaknesses = assessed_design(LabForm(lab, {lab.name: start})).weaknesses
+    assert ("host H1" in [failure.name for failure in weaknesses]) is is_weak
+
+
+@pytest.mark.search
+def test_run_does_not_pass_if_the_votes_contradict_the_assessment() -> None:
+    verdict = run_chaos(design(["", ""], [ON_H1], TWO_PATHS), replace(SHORT, design=AssessedDesign()))
+    assert [(check.name, check.outcome) for check in verdict.problems] == [(SURVIVES, INCONCLUSIVE)]
+
+
+@pytest.mark.search
+def test_host_of_a_role_with_a_fixed_port_is_killed() -> None:
+    service = 'type = "Web Server", properties = { port = 8080 }'
+    lab = with_role_on_h3(design_text(["", "", ""], [ON_H1, ON_H1], DISK, TWO_PATHS), service)
+    timeline = simulated_chaos(lab, replace(SHORT, seconds=0.001)).timeline
+    assert "kill H3" in [fault.began.text for fault in timeline.faults.values()]

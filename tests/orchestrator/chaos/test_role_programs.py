@@ -12,6 +12,7 @@ import pytest
 from model.errors import Exit
 from runs.chaos.attacker import NOT_FROZEN
 from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST
+from runs.verdict.conduct import TESTED
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 
@@ -184,3 +185,9 @@ def test_watch_expects_no_failover_to_undo_what_an_operator_has_stopped(tmp_path
     status, verdict = attack(tmp_path, NAMED_DATABASE, "--watch", f"--workload={script}")
     assert status == Exit.OK
     assert sorted(fault["kind"] for fault in verdict["faults"]) == ["disconnect", "kill", "offline"]
+
+
+def test_requests_that_change_nothing_are_no_test(tmp_path: Path) -> None:
+    script = "set -e; hvc online A; hvc online Shop; hvc online Program; hvc resume HV-1; hvc heal --all; sleep 2"
+    status, verdict = attack(tmp_path, NAMED_DATABASE, "--watch", "--workload=" + script.replace("hvc ", f"{PROGRAM} "))
+    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [TESTED])
