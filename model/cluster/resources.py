@@ -135,7 +135,10 @@ MISDIRECTED: Final = "another VM or role has this address now"
 MAX_REQUEST_BYTES: Final = 8 << 20
 """The limit on the body of a request to a service. The body is held in memory and written in one transaction."""
 HEALTH_PATH: Final = "/.well-known/hvcluster-health"
-"""The path of the client check. A VM or role answers `{}` once it has used its disk, or else gives a `reason`."""
+"""The path of the client check. A VM or role answers `{}` once it has used its disk, or else gives a `reason`.
+
+After a POST there, a role's service returns only what its LUN has.
+"""
 
 
 def disk_name(lun: LunId) -> str:

@@ -132,6 +132,7 @@ class ChaosRun:
         if not options.criteria.client:  # a wrong option must fail before the run begins
             options.select(await all_attacks(clusters, start), risky=options.risky)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
+            _require_working_clients(recorder)
             clusters[0].injector.application = run.application
             clusters[0].injector.stale_clients.vms = recorder.vms_with_room
             possible = await all_attacks(clusters, start, run.application)
@@ -234,6 +235,14 @@ def _final_assessment(recorder: RunRecorder) -> Iterator[None]:
         yield
     except Failure as error:
         recorder.error(f"the lab could not be assessed at the end: {error.text}")
+
+
+def _require_working_clients(recorder: RunRecorder) -> None:
+    """Raise Failure if a group of the healthy lab refuses its client. No fault could be judged by that client."""
+    for stats in recorder.timeline.expected_clients():
+        if stats.error and not stats.successes:
+            text = f"{stats.vm} does not serve the run's client ({stats.error}), so no fault was injected"
+            raise Failure(Exit.INCONCLUSIVE, text, "see `hvc status`, or take it offline")
 
 
 def _programs(clusters: Sequence[Snapshot]) -> list[ResourceDefinition]:

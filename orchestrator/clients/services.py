@@ -20,6 +20,8 @@ DESCRIPTION: Final = "?check=no"
 PAGE: Final = 128
 MAX_ROLE_VALUES: Final = 10_000
 """A role's values are read back in one reply, which must stay small."""
+TABLE: Final = "hvcluster_probe"
+"""The client's table in a Database role, beside those of the user."""
 _REFUSED_UNWRITTEN: Final = ("size", "busy", "full", "booting", "application", "misdirected")
 _IPP: Final = {"Content-Type": "application/ipp"}
 _PRINT_JOB, _GET_JOBS = 0x0002, 0x000A
@@ -184,6 +186,8 @@ class RoleClient(WritingClient):
         return self._room
 
     async def read(self, session: ClientSession, prefix: str) -> AsyncIterator[tuple[StoredValue, ...]]:
+        async with session.post(self.url + HEALTH_PATH.removeprefix("/")) as response:  # makes it read from its LUN
+            await _json_of(response)
         try:
             values = await self.values(session, prefix)
         except aiohttp.ClientResponseError as error:
@@ -202,18 +206,18 @@ class DatabaseClient(RoleClient):
 
     async def _execute(self, session: ClientSession, sql: str, value: str) -> Any:
         """Run a statement with one parameter, creating the table if necessary."""
-        async with session.post(self.url, json={"sql": "create table if not exists probe (word text)"}) as response:
+        async with session.post(self.url, json={"sql": f"create table if not exists {TABLE} (word text)"}) as response:
             response.raise_for_status()
         async with session.post(self.url, json={"sql": sql, "values": [value]}) as response:
             response.raise_for_status()
             return await response.json()
 
     async def write(self, session: ClientSession, value: str) -> int:
-        await self._execute(session, "insert into probe values (?)", value)
+        await self._execute(session, f"insert into {TABLE} values (?)", value)
         return 0
 
     async def values(self, session: ClientSession, prefix: str) -> list[str]:
-        reply = await self._execute(session, "select word from probe where word like ?", f"{prefix}%")
+        reply = await self._execute(session, f"select word from {TABLE} where word like ?", f"{prefix}%")
         return [str(row[0]) for row in reply["rows"]]
 
 

@@ -121,7 +121,8 @@ def compare(seed: int) -> DesignComparison:
 async def _compare_real(run: BenchRun, chaos: ChaosRuns, simulated: DesignComparison, logs: Path) -> None:
     folder = (logs / f"random-{simulated.seed}").absolute()
     folder.mkdir(parents=True)
-    document = document_of(at_time_scale(random_design(simulated.seed), REAL_TIME_SCALE))
+    lab = replace(random_design(simulated.seed), name=f"R{simulated.seed}")  # a running lab needs a short name
+    document = document_of(at_time_scale(lab, REAL_TIME_SCALE))
     (folder / "lab.toml").write_text("".join(f"{format_entry(key, value)}\n" for key, value in document.items()))
     verdict = await chaos.verdict(folder, "lab.toml", f"--seed={simulated.seed}")
     outcome = "no verdict" if verdict is None else verdict["outcome"]

@@ -56,6 +56,14 @@ class _ReadAhead:
             if first in self._chunks:
                 self._chunks[first][in_chunk] = data[in_data]
 
+    def matches_disk(self, lba: int, blocks: int) -> bool:
+        """Return True if the disk has the same content as the cached ones among these blocks."""
+        for first, in_chunk, _ in _overlaps(lba, blocks):
+            cached = self._chunks.get(first, b"")[in_chunk]
+            if cached and cached != self._disk.read(max(lba, first), len(cached) // BLOCK_BYTES):
+                return False
+        return True
+
     def _chunk(self, first: int) -> bytearray:
         if first not in self._chunks:
             if len(self._chunks) == MAX_CACHED_READS:
@@ -86,10 +94,17 @@ class LunFiles:
             sizes = [0, 0]
             disk.write(0, _head(0, 0))  # claim the LUN before writing anything else
         self._disk = disk
+        self._log_cache = _ReadAhead(disk)
         self._recorded = tuple(sizes)
         quarter = (disk.blocks - FIRST_BLOCK) // 4
         self.database = ExtentFile(self, disk, FIRST_BLOCK, 3 * quarter, sizes[0], 1)
-        self.log = ExtentFile(self, _ReadAhead(disk), FIRST_BLOCK + 3 * quarter, quarter, sizes[1], LOG_SIZE_STEP)
+        self._log_start = FIRST_BLOCK + 3 * quarter
+        self.log = ExtentFile(self, self._log_cache, self._log_start, quarter, sizes[1], LOG_SIZE_STEP)
+
+    def matches_disk(self) -> bool:
+        """Return True if the LUN still has the header, and the parts of the log that are kept in memory."""
+        has_header = self._disk.read(0, 1) == _head(*self._recorded)
+        return has_header and self._log_cache.matches_disk(self._log_start, -(-self.log.size // BLOCK_BYTES))
 
     def record_sizes(self) -> None:
         """Write the file sizes to the header if they changed."""

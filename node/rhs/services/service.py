@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 import apsw
 from cheroot import wsgi
 
-from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MAX_REQUEST_BYTES, MISDIRECTED
+from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MAX_REQUEST_BYTES, MISDIRECTED, SERVICE_MAGIC
 from node.rhs.lun import DiskGone, LunDevice
 from node.rhs.types import CannotRun
 from runtime.process import origin
@@ -128,10 +128,7 @@ def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> Ap
             if lun.lost:
                 raise DiskGone(lun.lost)
             if environ["PATH_INFO"] == HEALTH_PATH:
-                if store.full:
-                    raise apsw.FullError
-                lun.read(0, 1)  # a query could be answered from SQLite's cache
-                return reply(start, {})
+                return _check_disk(environ, start, lun, store)
             return app(environ, start)
         except apsw.FullError:
             status, reason = "507 Insufficient Storage", "the disk is full"
@@ -147,6 +144,20 @@ def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> Ap
         return reply(start, {"reason": reason}, status)
 
     return handle
+
+
+def _check_disk(environ: Environ, start: StartResponse, lun: LunDevice, store: SqliteStore) -> Iterable[bytes]:
+    """Serve HEALTH_PATH. A POST precedes a read-back, which must not be answered from memory."""
+    if environ["REQUEST_METHOD"] == "POST":
+        is_intact = store.revalidate()
+    elif store.full:
+        raise apsw.FullError
+    else:
+        is_intact = lun.read(0, 1).startswith(SERVICE_MAGIC)  # a query could be answered from SQLite's cache
+    if is_intact:
+        return reply(start, {})
+    damage = {"error": "damaged", "reason": "its LUN no longer has the blocks that the service has written"}
+    return reply(start, damage, "500 Internal Server Error")
 
 
 def body(environ: Environ) -> bytes:

@@ -121,6 +121,7 @@ class SqliteStore:
         self.full = False
         """True if a write has failed for lack of space and none has succeeded since."""
         self._name = f"lun{next(_NAMES)}"
+        self._files = files
         self._vfs = _Vfs(self._name, files)
         try:
             self._connection = apsw.Connection("role", vfs=self._name)
@@ -187,6 +188,14 @@ class SqliteStore:
                 self._connection.authorizer = None
                 self._connection.set_progress_handler(None)
             return rows, self._connection.total_changes() - before
+
+    def revalidate(self) -> bool:
+        """Make the next statements return what the LUN has. Return False if it has lost a part of the header or log."""
+        with self._lock:
+            if not self._files.matches_disk():
+                return False
+            self._connection.release_memory()
+            return True
 
     def close(self) -> None:
         """Checkpoint the log and close the database."""

@@ -8,7 +8,7 @@ import apsw
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from node.rhs.services.lun_files import ForeignData, LunFiles
+from node.rhs.services.lun_files import FIRST_BLOCK, ForeignData, LunFiles
 from node.rhs.services.sqlite_on_lun import SqliteStore
 
 SCHEMA = "create table if not exists word (number integer primary key, text blob)"
@@ -120,3 +120,33 @@ def test_disk_with_foreign_data_is_not_modified() -> None:
     with pytest.raises(ForeignData):
         LunFiles(medium)
     assert len(medium.written) == 1
+
+
+def test_intact_lun_is_valid_across_checkpoints_and_is_not_written() -> None:
+    medium = Medium()
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    for number in range(140):  # until the database reaches the blocks next to the log
+        store.execute("insert into word values (?, randomblob(20000))", (number,))
+        writes = len(medium.written)
+        assert (store.revalidate(), len(medium.written)) == (True, writes)
+
+
+@pytest.mark.parametrize("lost", [range(1), range(FIRST_BLOCK, BLOCKS)], ids=["header", "log"])
+def test_lun_that_has_lost_blocks_is_invalid(lost: range) -> None:
+    medium = Medium()
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    store.execute("insert into word values (1, 'one')")
+    medium.write(lost.start, bytes(len(lost) * BLOCK_BYTES))
+    assert not store.revalidate()
+
+
+def test_revalidated_store_reads_its_pages_from_the_lun() -> None:
+    medium = Medium()
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    store.execute("insert into word values (1, 'written')")
+    store.close()
+    store = SqliteStore(LunFiles(medium), SCHEMA)
+    assert store.execute("select text from word") == [("written",)]
+    medium.data[:] = medium.data.replace(b"written", b"damaged", 1)
+    assert store.revalidate()
+    assert store.execute("select text from word") == [("damaged",)]

@@ -272,3 +272,23 @@ async def test_service_takes_no_write_from_the_client_of_an_earlier_role(owner: 
             assert earlier.successes == 0
     finally:
         await in_thread(service.offline)
+
+
+@pytest.mark.parametrize("kind", SERVICES)
+async def test_read_back_and_client_check_notice_an_erased_lun(owner: Owner, kind: str) -> None:
+    await blank(owner)
+    service = TYPES[kind]({"disk": owner.address})
+    assert isinstance(service, HttpService)
+    await in_thread(service.online)
+    host, _, port = service.serves.partition(":")
+    try:
+        async with Probe({}, 0.0) as probe:
+            probe.add("Shop", ROLE_CLIENTS[kind](service.serves))
+            assert await probe.until_written("Shop", 1, DEADLINE_S)
+            await probe.pause()
+            assert not (await probe.verify("Shop")).damage
+            await blank(owner)
+            assert (await probe.verify("Shop")).damage
+        assert list(await request_errors({"Shop": Address(host, int(port))})) == ["Shop"]
+    finally:
+        await in_thread(service.terminate)

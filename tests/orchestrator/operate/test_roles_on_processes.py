@@ -168,6 +168,7 @@ def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
         "Cluster Disk 2": "ONLINE", "Shop name": "ONLINE", "Shop script": "OFFLINE", "Shop service": "OFFLINE",
     }  # fmt: skip
     assert shop.group()[1] == "PARTIAL_ONLINE"
+    assert shop.run("status", "--wait=60").returncode == Exit.REFUSED, "only an operator can end that state"
     shop.ok("online", "Shop service")
     shop.until(shop.online(*NODES))
 
