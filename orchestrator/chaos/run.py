@@ -238,7 +238,7 @@ def _final_assessment(recorder: RunRecorder) -> Iterator[None]:
 
 
 def _require_working_clients(recorder: RunRecorder) -> None:
-    """Raise Failure if a group of the healthy lab refuses its client. No fault could be judged by that client."""
+    """Raise Failure if a group of the healthy lab refuses its client, which could then measure no outage."""
     for stats in recorder.timeline.expected_clients():
         if stats.error and not stats.successes:
             text = f"{stats.vm} does not serve the run's client ({stats.error}), so no fault was injected"
