@@ -43,6 +43,8 @@ class OwedFailover:
     end_s: float = math.inf
     ending: FailoverEnding | None = None
     new_host: str = ""
+    fencing_token: int = 0
+    """The group's first token on another host."""
     moved_s: float = math.inf
     obstacle: str = ""
     last_obstacle: str = ""
@@ -196,6 +198,7 @@ class FailoverTracker:
         failover.obstacle_since_s = min(failover.obstacle_since_s, seen.at_s) if condition.obstacle else math.inf
         has_moved = condition.host != failover.host and not failover.obstacle
         failover.new_host = condition.host if has_moved else ""
+        failover.fencing_token = (failover.fencing_token or condition.fencing_token) if has_moved else 0
         failover.moved_s = min(failover.moved_s, seen.at_s) if has_moved else math.inf
         failover.last_obstacle = failover.obstacle or failover.last_obstacle
 

@@ -124,6 +124,7 @@ class RunTimeline:
         self.changes = 0
         """The number of facts, without the `_ROUTINE_FACTS`."""
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
+        self._planned_moves: set[tuple[str, int]] = set()  # the group, and its new fencing token
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
         self._leaving_us: dict[int, int] = {}  # by the id of the host
@@ -221,6 +222,8 @@ class RunTimeline:
         fact = record.fact
         if fact.kind not in _ROUTINE_FACTS:
             self.changes += 1
+        if fact.kind == "GROUP_ASSIGNED" and fact.code == FactCode.PLANNED_MOVE:
+            self._planned_moves.add((fact.about["group"], fact.number("fencing_token")))
         if fact.kind == "VM_ONLINE":
             at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
@@ -338,7 +341,9 @@ class RunTimeline:
         return (self.clients[client].last_s or 0.0) <= own[-1].end_s
 
     def has_migrated(self, failover: OwedFailover) -> bool:
-        """Return True if the VM reached its new host with its memory, as when the old one is shut down."""
+        """Return True if the group reached its new host by a planned move, as when the old one is shut down."""
+        if (failover.client, failover.fencing_token) in self._planned_moves:
+            return True
         starts = [start for start in self._starts.get(failover.client, ()) if start[0] <= failover.end_s]
         return bool(starts) and max(starts)[1]
 

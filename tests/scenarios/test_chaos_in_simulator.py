@@ -33,6 +33,7 @@ from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines, note_lines
 from sim.scenario import chaos as sim_chaos
 from sim.scenario.chaos import run_chaos
+from sim.scenario.run import run
 from tests.analysis.assess.designs import DISK, SHARE, design, design_text
 from tests.repo.tree import ROOT
 
@@ -432,3 +433,21 @@ def test_host_of_a_role_with_a_fixed_port_is_killed() -> None:
     lab = with_role_on_h3(design_text(["", "", ""], [ON_H1, ON_H1], DISK, TWO_PATHS), service)
     timeline = simulated_chaos(lab, replace(SHORT, seconds=0.001)).timeline
     assert "kill H3" in [fault.began.text for fault in timeline.faults.values()]
+
+
+LOSS_OF_THE_OWNER = """
+why = "The VM is saved if it has to move"
+lab = {{ nodes = 3, vms = 1, owners = [2], vm.D1.default_move_type = "quick" }}
+verdict = {{ require_failover = true }}
+step = [{{ wait_s = 10 }}, {{ {step}, wait_s = 30 }}]
+"""
+
+
+@pytest.mark.parametrize(
+    ("step", "outcome"),
+    [('do = "stop", name = "HyperV-2"', "inconclusive"), ('do = "kill", target = "HyperV-2"', "passed")],
+)
+def test_planned_move_from_a_stopping_host_is_no_failover(step: str, outcome: str) -> None:
+    verdict = run(parse("loss", LOSS_OF_THE_OWNER.format(step=step)), with_verdict=True).verdict
+    assert verdict is not None
+    assert verdict.outcome.value == outcome
