@@ -122,7 +122,8 @@ class FailoverTracker:
 
     def observe(self, seen: ClusterObserved, *, must_keep_quorum: bool) -> None:
         """Process a change. With `must_keep_quorum`, losing quorum does not waive a failover."""
-        is_blocked = bool(seen.blocked) or not (seen.quorum or must_keep_quorum)
+        # A node that loses quorum restarts its service, and so it also has no path to the array for a moment.
+        is_blocked = bool(seen.blocked) if seen.quorum else not must_keep_quorum
         was_blocked = bool(self.blocked) and self.blocked[-1].end_s == math.inf
         if is_blocked and not was_blocked:
             self.blocked.append(Gap(seen.at_s, math.inf))

@@ -89,6 +89,19 @@ def test_no_failover_is_owed_without_quorum_unless_quorum_had_to_remain(
     assert run.problems() == expected
 
 
+def test_new_login_to_the_array_after_a_needless_loss_of_quorum_gives_a_failover_no_more_time() -> None:
+    run = ImaginedRun(Criteria())
+    run.serve()
+    run.inject(survivable=True)
+    run.observe(DEAD, quorum=False)
+    run.down(0.75 * ALLOWED_S)
+    run.observe(DEAD, quorum=False, blocked="no node reaches the array")
+    run.observe(DEAD)
+    run.down(0.75 * ALLOWED_S)
+    run.repair()
+    assert run.problems() == {FAILS_OVER: "failed"}
+
+
 def test_unserved_vm_on_a_working_host_is_owed_no_failover() -> None:
     run = ImaginedRun(ATTACK)
     run.inject()
