@@ -102,7 +102,8 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     links = (cut for cut in cuts if any(nodes[node].name == target_of(cut) for node in up))
     faults = (*_faults(snapshot, up), *links, *waiting)
     lab = _assuming_healed_links(lab_to_assess(current), snapshot)
-    return lab, StartState(tuple(requests), snapshot.node_name(best.leader), faults, without_vote)
+    leader = snapshot.node_name(best.leader)
+    return lab, StartState(tuple(requests), leader, faults, without_vote, running=frozenset(placed - offline))
 
 
 def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
@@ -166,6 +167,7 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
 
 def scenario_of(name: str, result: ChaosResult) -> Scenario:
     """Return the scenario that replays a chaos run."""
+    from analysis.assess.engine import misplaced
     from runs.chaos.thresholds import relaxed_values
 
     lab = lab_for_scenarios(result.start)
@@ -178,7 +180,11 @@ def scenario_of(name: str, result: ChaosResult) -> Scenario:
     why = f"Recorded by `hvc chaos`, whose verdict was: {result.verdict.headline}"
     interval_s = min((stats.interval_s for stats in result.verdict.timeline.clients.values()), default=1.0)
     every_s = max(0.01, round(interval_s / result.start[0].definition.properties.time_scale, 2))
-    return Scenario(name, why, lab, result.steps, requests_every_s=every_s, criteria=result.criteria)
+    criteria = result.criteria
+    if moved := [group for snapshot in result.start for group in misplaced(*running_lab(snapshot))]:
+        omitted = f"the first placement of {listed(moved)}, which a new cluster would not choose"
+        criteria = replace(criteria, omits=(*criteria.omits, omitted))
+    return Scenario(name, why, lab, result.steps, requests_every_s=every_s, criteria=criteria)
 
 
 def _with_transports(node: LabNode, snapshot: Snapshot) -> LabNode:

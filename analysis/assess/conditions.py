@@ -18,6 +18,7 @@ from typing import Final, Literal
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.lab.lab import Lab
 from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, Fault, KillProcess, TargetedFault
@@ -158,6 +159,21 @@ def make_leader(leader: str, voters: Sequence[str], peers: Collection[str] = ())
 def take_vote(node: str) -> tuple[Action, ...]:
     """Return actions that leave `node` without a vote in a tie, because a node that has no vote is not given one."""
     return tuple(Submit(op.SetNode(node, weight)) for weight in _WEIGHTS)
+
+
+def move_to_owners(lab: Lab, names: Collection[str]) -> list[Action]:
+    """Return actions that move running groups to their `owner`, without the affinity rules for that time."""
+    hosts = {node.id: node.name for node in lab.nodes}
+    owners = {group.name: hosts[group.owner] for group in lab.groups if group.name in names and group.owner}
+    if not owners:
+        return []
+    before: list[op.Operation] = [op.RemoveAffinityRule(rule.name) for rule in lab.rules]
+    after: list[op.Operation] = [op.SetAffinityRule.of(rule) for rule in lab.rules]
+    if lab.properties.cluster_enforced_anti_affinity:
+        before.append(op.SetCluster({"cluster_enforced_anti_affinity": False}))
+        after.append(op.SetCluster({"cluster_enforced_anti_affinity": True}))
+    moves = [op.Move(name, owner, "turn-off", ignore_locked=True) for name, owner in owners.items()]
+    return [Submit(operation) for operation in (*before, *moves, *after)]
 
 
 def drained_by(actions: Iterable[Action]) -> list[str]:

@@ -197,6 +197,14 @@ def survives(lab: Lab, cases: Iterable[FailureCase]) -> bool:
     return not assessor.already_down and all(assessor.survives(case) for case in cases)
 
 
+def misplaced(lab: Lab, start: StartState) -> list[str]:
+    """Return the `running` groups that a new cluster would not start on their `owner`."""
+    if not start.running:
+        return []
+    hosts = Assessor(lab, StartState(start.requests, start.leader)).own_placement.owners()
+    return [group.name for group in lab.groups if group.name in start.running and hosts.get(group.name) != group.owner]
+
+
 def placed(lab: Lab) -> Lab:
     """Return the lab with the `owner` of each VM set to the host on which it starts."""
     hosts = {vm.name: host for host, vms in Assessor(lab).own_placement.running.items() for vm in vms}

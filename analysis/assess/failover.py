@@ -164,6 +164,8 @@ class Failovers:
     def _start(self, leader: Leader, start: StartState, damage: ClusterDamage, last: Collection[str]) -> set[str]:
         """Bring the cluster into its first state, and return the groups that were stopped because they have no disk."""
         self._request(leader, (*start.requests, *(Submit(op.Offline(name, "group")) for name in last)))
+        for name in sorted(start.running):
+            leader.start_on_owner(leader.database.groups[name])
         leader.run()
         # Groups that were started after a failure get only the memory that the failovers leave.
         late = [action for action in start.faults if _brings_online(action)]

@@ -55,7 +55,7 @@ def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> 
         yield replace(form, difference=f"with {listed(keys)} from the lab file, which a running lab ignores")
     lab = _with_first_owners(form.lab, described)
     if _owners(lab) != _owners(form.lab):
-        starts = {name: replace(start, is_placed=False) for name, start in form.starts.items()}
+        starts = {name: replace(start, is_placed=False, running=frozenset()) for name, start in form.starts.items()}
         yield LabForm(lab, starts, "with the VMs placed as in the lab file")
     if edited is not None:
         yield LabForm(edited, difference="with the edits of the lab file that `hvc up` has not applied")
@@ -117,7 +117,7 @@ def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:
     start = starts.get(lab.name)
     failed = with_failed_parts(lab, None)
     if start is not None and failed is not None:
-        starts[lab.name] = StartState(start.requests, failed.leader, (*start.faults, *failed.faults))
+        starts[lab.name] = replace(start, leader=failed.leader, faults=(*start.faults, *failed.faults), without_vote="")
     return LabForm(lab, starts)
 
 

@@ -155,6 +155,11 @@ class Leader:
         self._without_disk: set[str] = set()
         self._given_up: set[str] = set()  # the groups that were left Failed; their retries are no progress
 
+    def start_on_owner(self, group: Group) -> None:
+        """Start a group where it has run so far, whatever the planner would choose."""
+        reason = "it runs there"
+        self._commit(AssignGroup(group.name, group.fencing_token, group.owner, reason, (group.owner,), reason, 0, 0))
+
     def lose(self, hosts: Collection[NodeId], loss: Loss) -> None:
         """Stop some hosts now. The leader notices later."""
         noticed_us = loss.detection_us + loss.decision_us

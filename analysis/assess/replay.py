@@ -20,7 +20,8 @@ from model.scenario.targets import BUS
 from model.values import replace
 
 from .cases import catalogue_of, catalogue_of_case, elementary
-from .conditions import make_leader, stages_of, take_vote
+from .conditions import make_leader, move_to_owners, stages_of, take_vote
+from .engine import misplaced
 from .real_cluster import with_failed_parts
 from .result import CaseOutcome, CaseResult, DownReason, VmFate
 from .start_state import StartState
@@ -83,6 +84,8 @@ def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[A
     voters = [node.name for node in lab.nodes if node.weight and not node.outside]
     yield from start.requests
     yield from make_leader(condition.leader, voters)
+    if misplaced(lab, start):  # which ones depends on the order in which the groups start
+        yield from move_to_owners(lab, start.running)
     yield from start.faults
     if condition.without_vote:
         yield from take_vote(condition.without_vote)

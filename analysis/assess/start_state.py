@@ -17,6 +17,8 @@ class StartState:
         faults: What is dead, paused or disconnected.
         without_vote: The node that has lost its vote to break a tie, or "".
         is_placed: Whether each VM is known to run on its `owner`. Otherwise the VMs start as those of a lab file do.
+        running: The groups that run on their `owner` even if a new cluster would start them elsewhere. A failover can
+            break a soft affinity rule, and a new rule moves no group.
     """
 
     requests: tuple[Action, ...]
@@ -24,6 +26,7 @@ class StartState:
     faults: tuple[Action, ...] = ()
     without_vote: str = ""
     is_placed: bool = True
+    running: frozenset[str] = frozenset()
 
     @property
     def degraded(self) -> bool:

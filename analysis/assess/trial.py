@@ -21,7 +21,7 @@ from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import TwoClusters, simulated_lab
 
 from .cluster_probe import ClusterProbe
-from .conditions import FaultStage, drained_by, make_leader, take_vote
+from .conditions import FaultStage, drained_by, make_leader, move_to_owners, take_vote
 from .downtime import Interruptions
 from .result import CaseOutcome, Condition, VmFate, VmResult
 from .settling import FastPace, Pace
@@ -70,6 +70,7 @@ class Trial:
 
     def __init__(self, lab: Lab, plain_s: float | None = None) -> None:
         every_s = NEVER_S if plain_s is None else PLAIN_REQUESTS_EVERY_S
+        self._described = lab
         self._lab = simulated_lab(at_windows_timings(lab), requests_every_s=every_s)
         self.hosts = ClusterProbe(self._lab.hosts)
         self._probes = [self.hosts]
@@ -102,6 +103,8 @@ class Trial:
         if start.leader not in ("", self.condition().leader):
             self.set_up(make_leader(start.leader, self.hosts.voters()))
         self._place({name: group.owner for name, group in self.hosts.groups.items() if group.owner is not None})
+        at_home = {name for name, host in self.hosts.hosts().items() if host.node == self.hosts.groups[name].owner}
+        self.set_up(move_to_owners(self._described, start.running - at_home))
         self.set_up(start.faults)
         if start.without_vote not in ("", self.condition().without_vote):
             self.set_up(take_vote(start.without_vote))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypeAlias
 
+from model.cluster.policy import AffinityRule
+
 from .definition import MEASURED, Cli, Operation, Ref, Spec
 
 RuleKindName: TypeAlias = Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"]
@@ -33,6 +35,11 @@ class SetAffinityRule(Operation):
     new: _New = None
 
     SPEC = Spec("cluster", "set affinityrule", {"name": "apart", "kind": "different-node", "add": ["D1", "Web"]})
+
+    @staticmethod
+    def of(rule: AffinityRule) -> SetAffinityRule:
+        """Return the operation that creates a rule."""
+        return SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)
 
 
 class RemoveAffinityRule(Operation):

@@ -111,8 +111,7 @@ def rules(wanted: ClusterConfiguration, now: ClusterConfiguration) -> Iterator[S
             yield Step(("affinity", rule.name), f"remove affinity {rule.name}", op.RemoveAffinityRule(rule.name))
     for rule in wanted_rules:
         if rule not in present_rules:
-            operation = op.SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)
-            yield Step(("affinity", rule.name), f"add affinity {rule.name}", operation)
+            yield Step(("affinity", rule.name), f"add affinity {rule.name}", op.SetAffinityRule.of(rule))
 
 
 def _sorted_rules(configuration: ClusterConfiguration) -> list[AffinityRule]:

@@ -169,19 +169,23 @@ class Attacker:
         text = f"moving {listed(list(misplaced))} back"
         self._recorder.say(f"  {text}")
         fault = self._recorder.begin_fault(FAILBACK, text, FaultImpact.LASTING)
+        refusals: dict[str, str] = {}
         for move_type in FAILBACK_TYPES:
             before = math.inf
             while 0 < len(misplaced) < before:  # one move may make room for another
                 before = len(misplaced)
                 for group, host in misplaced.items():
-                    await self.perform(HOSTS, Submit(op.Move(group, host, move_type, ignore_locked=True), retry=True))
+                    move = Submit(op.Move(group, host, move_type, ignore_locked=True), retry=True)
+                    refusals[group] = await self.perform(HOSTS, move)
                 misplaced = await self._misplaced_groups()
         if misplaced:
             await self._move_offline(misplaced)
         self._recorder.end_fault(fault)
         await self.recover()
         if misplaced := await self._misplaced_groups():
-            self._recorder.error(f"{listed(list(misplaced))} could not be moved back, so no further fault followed")
+            why = next((f" ({refusals[group]})" for group in misplaced if refusals.get(group)), "")
+            text = f"{listed(list(misplaced))} could not be moved back{why}, so no further fault followed"
+            self._recorder.error(text)
 
     async def _move_offline(self, hosts: Mapping[str, str]) -> None:
         """Stop, move and start groups together, because each may need the place of another."""

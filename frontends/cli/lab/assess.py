@@ -22,6 +22,7 @@ from frontends.cli.terminal.options import LabSelector, json_option, lab_options
 from frontends.cli.terminal.status_line import show
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.values import replace
 
 from .lab_files import read_lab
 
@@ -133,7 +134,7 @@ def assess(
             assessment = engine.assess(lab, cases, start=start, progress=report, with_scope=True)
         except NoQuorum as error:
             raise Failure(Exit.FAILED, f"{lab.name}: {error}", "check the witness and the nodes' weights") from None
-    for warning in acceptance.unknown_names(lab):
+    for warning in acceptance.unknown_names(lab if file is not None else _with_guest_clusters(lab, selector)):
         progress(f"hvc: warning: {warning}")
     if scenarios is not None:
         _write_scenarios(scenarios, lab, assessment, start)
@@ -206,6 +207,14 @@ def _running_lab(selector: LabSelector) -> tuple[Lab, StartState]:
             return await read_running_lab(observer)
 
     return asyncio.run(read())
+
+
+def _with_guest_clusters(lab: Lab, selector: LabSelector) -> Lab:
+    """Return a running lab with its guest clusters, whose failures its `accepted_failures` may name too."""
+    from model.lab.lab_document import lab_of
+    from orchestrator.operate.nested.drivers import nested_drivers
+
+    return replace(lab, nested=tuple(lab_of(guests.definition) for guests in nested_drivers(selector.driver())))
 
 
 @contextmanager

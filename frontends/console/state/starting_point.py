@@ -53,7 +53,8 @@ def recorded_lab(definition: ClusterDefinition, scene: Scene) -> tuple[Lab, Star
     voters = [node.name for node in current.nodes if node.weight and node.name in up]
     leader = cluster["leader"] if cluster["leader"] in up else (voters or up)[0]
     without_vote = next((name for name in voters if not nodes[name]["vote"]), "")
-    return lab_to_assess(current), StartState(offline, leader, tuple(_faults(scene, up)), without_vote)
+    running = frozenset(name for name, view in groups.items() if view["state"] == "Online" and view["owner"] in up)
+    return lab_to_assess(current), StartState(offline, leader, tuple(_faults(scene, up)), without_vote, running=running)
 
 
 def _with_members_and_owners(definition: ClusterDefinition, scene: Scene) -> ClusterDefinition:

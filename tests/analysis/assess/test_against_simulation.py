@@ -10,6 +10,7 @@ from analysis.assess import trial
 from analysis.assess.cases import cases_of
 from analysis.assess.engine import Assessor, assess, placed
 from analysis.assess.failover import MAY_PREEMPT, Failovers
+from analysis.assess.replay import scenario_of
 from analysis.assess.result import CaseResult, FailureCase, PairOrder, Verdict, VmFate
 from analysis.assess.simulation import simulate
 from analysis.assess.start_state import StartState
@@ -18,6 +19,7 @@ from model.lab.lab import Lab
 from model.lab.lab_file import parse
 from model.scenario.actions import Submit
 from model.values import replace
+from sim.scenario.run import run
 from tests.analysis.assess.designs import DISK, SHARE, case, design, random_design, reasons, result_of
 from tests.conftest import nightly
 from tools.bench.agreement.labs import random_lab
@@ -128,3 +130,37 @@ def test_vm_that_can_start_nowhere_is_not_retried_forever() -> None:
     hosts = ["", 'missing_switches = ["LAN"]']
     lab = design(hosts, ['owner = "H1", network = "LAN"'], SHARE, "[properties]\nRetryPeriodOnFailure = 60000")
     assert assess(lab, [case("host H1")]).results[0].worst.vms_down == ("V1",)
+
+
+RULE = '[[affinity]]\nname = "rule"\ngroups = ["V1", "V2"]\n'
+CLASS = 'owner = "H1", anti_affinity_class_names = ["DC"]'
+BROKEN_RULES = {
+    "soft": (['owner = "H1"'] * 2, RULE + 'kind = "different-node"\nsoft = true', {"V1", "V2"}),
+    "hard": (['owner = "H1", locked_from_moving = true'] * 2, RULE + 'kind = "different-node"', {"V1", "V2"}),
+    "together": (['owner = "H2"', 'owner = "H1"'], RULE + 'kind = "same-node"', {"V2"}),
+    "class": ([CLASS] * 2, "", {"V1", "V2"}),
+    "enforced class": ([CLASS] * 2, "[properties]\nClusterEnforcedAntiAffinity = 1", {"V1", "V2"}),
+}
+
+
+@pytest.mark.parametrize(("vms", "table", "on_h1"), BROKEN_RULES.values(), ids=BROKEN_RULES)
+def test_running_vms_start_where_they_are_although_that_breaks_a_rule(
+    vms: list[str], table: str, on_h1: set[str]
+) -> None:
+    lab = design(["", "", ""], vms, DISK, table)
+    start = StartState((), "H3", running=frozenset({"V1", "V2"}))
+    (assessed,) = assess(lab, [case("host H1")], start=start).results
+    (simulated,) = simulate(lab, [case("host H1")], start=start).results
+    for result in (assessed, simulated):
+        assert {vm.name for vm in result.worst.with_fate(VmFate.RESTARTED)} == on_h1
+    assert run(scenario_of(lab, simulated, start)).problem == ""
+
+
+def test_running_vm_is_not_down_although_a_rule_leaves_it_no_host() -> None:
+    rule = '[[affinity]]\nname = "apart"\nkind = "different-node"\ngroups = ["V1", "V2", "V3"]'
+    lab = design(["", ""], ['owner = "H1"'] * 3, DISK, rule)
+    start = StartState((), "H1", running=frozenset({"V1", "V2", "V3"}))
+    for answer in (assess, simulate):
+        assessment = answer(lab, [case("host H2"), case("host H1")], start=start)
+        assert assessment.already_down == ()
+        assert [len(result.worst.vms_down) for result in assessment.results] == [0, 2]

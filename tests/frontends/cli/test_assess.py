@@ -9,6 +9,7 @@ import pytest
 
 from model.errors import Exit
 from tests.analysis.assess.designs import SHARE, design_text
+from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
@@ -55,3 +56,21 @@ def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
         # V1 also pauses, and stays on H3, when its volume's coordinator fails. That is H2 or H3 after the drain.
         found[row["target"]] = [(vm["name"], vm["to"]) for vm in row["vms"] if vm["to"] != "H3"]
     assert found == {"H1": [], "H2": [], "H3": [("V1", "H2")]}
+
+
+def test_running_lab_is_assessed_with_its_vms_where_they_are_and_knows_its_guest_nodes(tmp_path: Path) -> None:
+    text = (ROOT / "examples/labs/guest-cluster.toml").read_text()
+    (tmp_path / "lab.toml").write_text(text.replace("[cluster]", '[cluster]\naccepted_failures = ["host APP-1"]'))
+    hvc = Hvc(tmp_path)
+    rule = "set affinityrule apart --kind=different-node --soft --add=APP-1 --add=APP-2"
+    try:
+        for command in ("up", "move APP-2 HV-1", rule):
+            assert hvc(*command.split()).returncode == Exit.OK
+        done = hvc("assess", "--only=hosts", "--json")
+    finally:
+        hvc("down", "--purge")
+    assert "warning" not in done.stderr
+    restarted = {}
+    for row in json.loads(done.stdout)["failures"]:
+        restarted[row["target"]] = {vm["name"] for vm in row["vms"] if vm["fate"] == "restarted"}
+    assert restarted == {"HV-1": {"APP-1", "APP-2"}, "HV-2": set()}
