@@ -122,7 +122,7 @@ class ReleaseNode(Tagged):
 
 
 class ForgetLosses(Tagged):
-    """Lower a node's count of ungraceful exits from `seen` to `left`, because older exits have expired."""
+    """Lower a node's count of ungraceful exits from `seen` to `left`, because the older exits no longer count."""
 
     node: NodeId
     seen: int

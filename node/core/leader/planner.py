@@ -124,7 +124,7 @@ class Planner:
                 reason = "no node from the previous membership is still running"
                 if self._node_status.ignored:
                     reason += "; an administrator chose to ignore the persistent state, so groups stay offline"
-                return [FormCluster(reason, self._node_status.ignored)]
+                return [FormCluster(reason, self._node_status.ignored), *self._resiliency.forget_losses(database)]
         commands: list[Command] = []
         down = self._lost_members(now, database)
         commands.extend(self._resiliency.settle(now, database, down))

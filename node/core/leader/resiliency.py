@@ -174,18 +174,19 @@ class Resiliency:
         members = {member.id: member for member in database.members.values() if not member.outside}
         inside = sum(1 for member in members.values() if member.quarantined)
         for member in members.values():
-            if member.id == self._me or not member.losses:
+            if not member.losses:
                 continue
             if member.quarantined:
-                if now - self._quarantined.get(member.id, now) >= self._timing.quarantine:
+                has_ended = now - self._quarantined.get(member.id, now) >= self._timing.quarantine
+                if has_ended and member.id != self._me:
                     commands.append(ReleaseNode(member.id, "the quarantine period has ended"))
                 continue
-            recent = [at for at in self._losses.get(member.id, []) if now - at < self._timing.quarantine_window]
-            if len(recent) < member.losses:
-                commands.append(ForgetLosses(member.id, member.losses, len(recent)))
+            counted = self._counted_losses(now, member)
+            if counted < member.losses:
+                commands.append(ForgetLosses(member.id, member.losses, counted))
             elif (
-                0 < threshold <= member.losses
-                and (member.isolated or not member.up)
+                threshold <= member.losses
+                and member.id != self._me
                 and inside < max(1, len(members) // QUARANTINED_SHARE)
                 and len(members) > 1
             ):
@@ -196,6 +197,21 @@ class Resiliency:
                 )
                 commands.append(QuarantineNode(member.id, member.losses, reason))
         return commands
+
+    def _counted_losses(self, now: Instant, member: Member) -> int:
+        """Return how many of a member's unexpected departures still count toward a quarantine."""
+        threshold = self._settings.now.quarantine_threshold
+        if not threshold:
+            return 0
+        recent = sum(now - at < self._timing.quarantine_window for at in self._losses.get(member.id, ()))
+        if member.up and not member.isolated:  # it has been let back in, so an orderly stop must not be its last one
+            return min(recent, threshold - 1)
+        return recent
+
+    def forget_losses(self, database: Database) -> list[Command]:
+        """Return commands for a cluster that forms. No node knows how long ago the recorded departures were."""
+        members = (member for member in database.members.values() if member.losses and not member.quarantined)
+        return [ForgetLosses(member.id, member.losses, 0) for member in members]
 
     def refuses(self, member: Member, incarnation: Incarnation) -> bool:
         """Return True if a joining node is quarantined. The refusal is recorded once per incarnation."""

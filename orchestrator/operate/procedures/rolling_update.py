@@ -18,7 +18,7 @@ from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.documents.json_views import members
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.obstacles import to_run
+from orchestrator.observe.obstacles import to_join
 from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult, Progress, no_progress
@@ -112,5 +112,5 @@ async def _drain_and_restart(observer: Observer, node: NodeDefinition, incarnati
         newer = reply is not None and reply.incarnation > incarnation and reply.service is ServiceState.UP
         return newer and row is not None and row.state is NodeState.PAUSED
 
-    await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S, obstacles=to_run(node.name))
+    await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S, obstacles=to_join(node.name))
     progress(f"{node.name}: cluster service restarted")
