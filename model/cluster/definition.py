@@ -22,7 +22,7 @@ from .networks import ClusterNetwork, buses_of
 from .policy import AffinityRule, GroupSet, Policy
 from .properties import Distance, Properties, Timing
 from .resources import SERVICES, ResourceDefinition, disk_name
-from .settings import ClusterSettings, GroupSettings
+from .settings import ClusterSettings, GroupSettings, server_of
 from .vm import Vm
 from .vocabulary import (
     FIRST_EXTENT,
@@ -403,7 +403,7 @@ class ClusterDefinition:
     array_sites: tuple[str, ...] = ()
     witness_name: str = ""
     witness_at_site: str = ""
-    """The `witness_name` of the witness that is at `witness_site`. Any other is outside every site."""
+    """The `witness_name` of the lab file's witness, which is at `witness_site`. Any other is outside every site."""
     domain: str = DEFAULT_DOMAIN
     settings: ClusterSettings = field(default_factory=ClusterSettings)
     available_disks: tuple[LunId, ...] = ()
@@ -422,7 +422,7 @@ class ClusterDefinition:
     """The VM networks that the cluster was created with. They outlive the VMs that use them."""
     record: ClusterRecord = field(default_factory=ClusterRecord)
     witness_server: str = field(default="", compare=False)
-    """The VM, role or host that serves the real cluster's first file share witness. No node reads it."""
+    """The VM, role or host that serves the file share witness of the lab file. No node reads it."""
     omitted_keys: tuple[str, ...] = field(default=(), compare=False)
     """The other keys of the lab file that only an assessment reads, and whose values are not in this definition."""
     accepted_failures: tuple[str, ...] = field(default=(), compare=False)
@@ -489,10 +489,16 @@ class ClusterDefinition:
 
     @property
     def share_server(self) -> str:
-        """The present name of the `witness_server`, or "" if the witness was replaced. It may have been removed."""
-        if self.file_witness is not FileWitnessKind.FILE_SHARE or self.witness_name:
+        """The VM, role or host that serves the file share witness, or "". A `witness_server` may have been removed."""
+        if self.file_witness is not FileWitnessKind.FILE_SHARE:
             return ""
-        return self.present_name(self.witness_server)
+        if self.witness_server and self.witness_name == self.witness_at_site:
+            return self.present_name(self.witness_server)
+        # An operator has chosen the share, or has added its server since.
+        first_names = (group.key.rpartition("/")[0] for group in self.groups)
+        names = [*(group.name for group in self.groups), *(node.name for node in self.nodes), *first_names]
+        server = server_of(self.settings.share_path)
+        return next((self.present_name(name) for name in names if name and name.lower() == server), "")
 
     def present_name(self, name: str) -> str:
         """Return the name that a group of the lab file has after any renaming. Other names are returned as they are."""

@@ -79,12 +79,13 @@ def _hosts_and_sites(definition: ClusterDefinition) -> dict[str, Any]:
 
 
 def _share(definition: ClusterDefinition) -> dict[str, str]:
-    """Return the path and the server of the file share witness, unless it was replaced or its server was removed."""
+    """Return the server of the file share witness unless that was removed, and the path if it is the first witness."""
     is_first = definition.file_witness is FileWitnessKind.FILE_SHARE and not definition.witness_name
     names = {*(group.name for group in definition.groups), *(node.name for node in definition.nodes)}
-    if is_first and definition.share_server in ("", *names):
-        return {"witness_path": definition.settings.share_path, "witness_server": definition.share_server}
-    return {"witness_server": ""}
+    if definition.share_server not in ("", *names):
+        return {"witness_server": ""}
+    path = definition.settings.share_path if is_first else ""
+    return {"witness_path": path, "witness_server": definition.share_server}
 
 
 def _lab_node(node: NodeDefinition) -> LabNode:

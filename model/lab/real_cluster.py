@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from model.cluster.settings import server_of
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Table
 from model.values import replace
@@ -54,7 +55,7 @@ def _read_witness_server(witness: Table, lab: Lab) -> str:
     """Return the VM, role or host that `runs_on` names, or else the one with the name of the server in `path`."""
     names = [*(vm.name for vm in lab.vms), *(role.name for role in lab.roles), *(node.name for node in lab.nodes)]
     given: str = witness.get("runs_on")
-    server = given or lab.witness_path.lstrip("\\").partition("\\")[0].partition(".")[0]
+    server = given or server_of(lab.witness_path)
     found = next((name for name in names if name.lower() == server.lower()), "")
     if given and witness.get("kind") != "file-share":
         witness.error("runs_on", "only a file share witness has a server", 'remove runs_on, or set kind = "file-share"')

@@ -163,8 +163,8 @@ class Attacker:
 
     async def fail_back(self) -> None:
         """Move the hosts' groups back to where the run found them. If that fails, the run cannot pass."""
-        misplaced = await self._misplaced_groups()
-        if not misplaced or not self.may_continue:
+        misplaced = await self._misplaced_groups() if self.may_continue else {}
+        if not misplaced:
             return
         text = f"moving {listed(list(misplaced))} back"
         self._recorder.say(f"  {text}")
@@ -199,8 +199,8 @@ class Attacker:
                 await self.perform(HOSTS, Submit(op.Online(group, "group"), retry=True))
 
     async def _misplaced_groups(self) -> dict[str, str]:
-        """Return the first host of each running group that is on another now."""
-        cluster = (await self._clusters[HOSTS].state()).cluster
+        """Return the first host of each running group that is on another, once the cluster's own moves have ended."""
+        cluster = await self._until_moves_end(self._clusters[HOSTS])
         misplaced = {}
         for group in cluster.groups:
             host = self._first_hosts.get(group.name, "")

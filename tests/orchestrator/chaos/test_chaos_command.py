@@ -321,6 +321,28 @@ def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> Non
     assert list(found) == [FAILS_OVER]
 
 
+@pytest.mark.parametrize(
+    ("edit", "command"),
+    [("\npath = '\\\\V1\\share'", "up"), ("", "set quorum --file-share-witness //v1.example.com/share")],
+    ids=["by an edit", "by a command"],
+)
+def test_witness_share_that_is_moved_to_a_vm_fails_with_its_host(tmp_path: Path, edit: str, command: str) -> None:
+    def write_lab(witness: str) -> None:
+        text = design_text(["", ""], ['owner = "H1"', 'owner = "H2"'], 'timing = "lab"', witness, "[san]\npaths = 2")
+        (tmp_path / "lab.toml").write_text(patient(text))
+
+    hvc = Hvc(tmp_path)
+    write_lab(SHARE)
+    try:
+        assert hvc("up").returncode == Exit.OK
+        write_lab(SHARE + edit)
+        assert hvc(*command.split()).returncode == Exit.OK
+        done = hvc("chaos", *ONE_ROUND)
+    finally:
+        hvc("down", "--purge")
+    assert (done.returncode, "host H1: V1 and V2 were still down" in done.stdout) == (Exit.FAILED, True), done.stdout
+
+
 def test_witness_share_stays_on_its_vm_after_a_rename_and_is_unknown_after_a_removal(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     vms = ['owner = "H1"', 'owner = "H2"']
