@@ -47,6 +47,7 @@ COMMANDS: Final = {
     "break vm {} --hang": "Invoke-HvcVMFault {} hang",
     "break": "Invoke-HvcVMFault",
     "offline {}": "Stop-ClusterGroup {}",
+    "online {} --kind resource": "Start-ClusterResource {}",
     "online {}": "Start-ClusterGroup {}",
     "power {} resume": "Resume-VM {}",
     "power {} save": "Save-VM {}",

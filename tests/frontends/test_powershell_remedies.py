@@ -97,6 +97,7 @@ def test_modules_suggest_no_hvc_command() -> None:
         ("import a copy with --new-id (and --name)", "import a copy with -Copy -GenerateNewId"),
         ("run `hvc move 'SQL [1]' --to HV2`", "run `Move-ClusterGroup 'SQL [1]' -Node HV2`"),
         ("run `hvc online Bob's VM`", "run `Start-ClusterGroup 'Bob''s VM'`"),
+        ("run `hvc online Name --kind resource`", "run `Start-ClusterResource Name`"),
         ("it is being moved; wait; or end that with `hvc vhd cancel-move Web`", "it is being moved; wait"),
         ("it is dead (start it with `hvc up`)", "it is dead"),
         ("there is no VM 'a--force'; use --force", "there is no VM 'a--force'; use -Force"),
