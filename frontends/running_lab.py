@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, initiator_name
+from model.cluster.identity import share_server
 from model.cluster.networks import BUS_LETTERS
 from model.cluster.policy import Priority
 from model.cluster.properties import with_values
@@ -134,10 +135,8 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
         design = assessed_design(running, described.applied, described.edited)
     if described is None and ignored:
         return replace(design, unknown=f"the lab file sets {listed(ignored)}, which a running lab ignores")
-    if definition.share_server and not lab.witness_server:
-        return replace(
-            design, unknown=f"the witness share is on {definition.share_server}, which the lab no longer has"
-        )
+    if (server := share_server(definition)) and not lab.witness_server:
+        return replace(design, unknown=f"the witness share is on {server}, which the lab no longer has")
     if described is not None and described.is_invalid:  # a typo must not hide the edits next to it
         return replace(design, unknown=design.unknown or described.unread)
     unread = "the lab's record cannot be read" if described is None else described.unread

@@ -22,7 +22,7 @@ from .networks import ClusterNetwork, buses_of
 from .policy import AffinityRule, GroupSet, Policy
 from .properties import Distance, Properties, Timing
 from .resources import SERVICES, ResourceDefinition, disk_name
-from .settings import ClusterSettings, GroupSettings, server_of
+from .settings import ClusterSettings, GroupSettings
 from .vm import Vm
 from .vocabulary import (
     FIRST_EXTENT,
@@ -486,19 +486,6 @@ class ClusterDefinition:
     def link_of(self, network: str) -> str:
         """Return the link of a group's `network`. Only the networks of the lab file have links of their own."""
         return DEFAULT_LINK if not network or network in self.settings.added_vm_networks else network
-
-    @property
-    def share_server(self) -> str:
-        """The VM, role or host that serves the file share witness, or "". A `witness_server` may have been removed."""
-        if self.file_witness is not FileWitnessKind.FILE_SHARE:
-            return ""
-        if self.witness_server and self.witness_name == self.witness_at_site:
-            return self.present_name(self.witness_server)
-        # An operator has chosen the share, or has added its server since.
-        first_names = (group.key.rpartition("/")[0] for group in self.groups)
-        names = [*(group.name for group in self.groups), *(node.name for node in self.nodes), *first_names]
-        server = server_of(self.settings.share_path)
-        return next((self.present_name(name) for name in names if name and name.lower() == server), "")
 
     def present_name(self, name: str) -> str:
         """Return the name that a group of the lab file has after any renaming. Other names are returned as they are."""

@@ -12,10 +12,10 @@ from __future__ import annotations
 import hashlib
 import ntpath
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from .definition import ClusterDefinition, Role, VirtualDisk, VolumeDefinition
+from .definition import ClusterDefinition, FileWitnessKind, NodeDefinition, Role, VirtualDisk, VolumeDefinition
 from .networks import BUS_LETTERS
 from .vocabulary import MAX_NODES, LunId
 
@@ -162,3 +162,30 @@ def volume_name(definition: ClusterDefinition, lun: int) -> str:
 def witness_share(definition: ClusterDefinition) -> str:
     """Return the UNC path of the file share witness."""
     return definition.settings.share_path or f"\\\\witness.{definition.domain}\\{definition.name}"
+
+
+def share_server(definition: ClusterDefinition) -> str:
+    """Return the VM, role or host that serves the file share witness, or "". That of the lab file may be gone."""
+    if definition.file_witness is not FileWitnessKind.FILE_SHARE:
+        return ""
+    if definition.witness_server and definition.witness_name == definition.witness_at_site:
+        return definition.present_name(definition.witness_server)
+    # An operator has chosen the share, or has added its server since.
+    return server_at(definition.settings.share_path, definition.groups, definition.nodes, definition.buses)
+
+
+def server_at(path: str, groups: Sequence[Role], nodes: Sequence[NodeDefinition], buses: Iterable[str]) -> str:
+    """Return the group or node whose name or address begins a UNC path with either kind of slash, or ""."""
+    servers: dict[str, str] = {}
+    for group in groups:
+        servers[group.key.rpartition("/")[0].lower()] = group.name  # renaming a VM does not rename its computer
+    for bus in buses:
+        servers |= {node_address(bus, node.id): node.name for node in nodes}
+    servers |= {node.name.lower(): node.name for node in nodes}
+    servers |= {group.name.lower(): group.name for group in groups}
+    for group in groups:
+        for resource in group.resources:
+            servers[resource.network_name.lower() or resource.static_address] = group.name
+    servers.pop("", None)
+    host = path.replace("/", "\\").lstrip("\\").partition("\\")[0].lower()
+    return servers.get(host) or servers.get(host.partition(".")[0], "")

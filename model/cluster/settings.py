@@ -145,9 +145,3 @@ class ClusterSettings(Value):
                 return replace(
                     self, nodes=tuple(settings for node, settings in nodes if settings != NodeSettings(node))
                 )
-
-
-def server_of(share_path: str) -> str:
-    """Return the server in a UNC path with either kind of slash, in lower case and without its domain."""
-    server = share_path.replace("/", "\\").lstrip("\\").partition("\\")[0]
-    return server.partition(".")[0].lower()

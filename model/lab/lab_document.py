@@ -19,6 +19,7 @@ from model.cluster.definition import (
     VirtualDisk,
     VolumeDefinition,
 )
+from model.cluster.identity import share_server
 from model.cluster.properties import defaults
 from model.cluster.vm import VM_FIELDS, Vm
 from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID, NodeId
@@ -82,10 +83,11 @@ def _share(definition: ClusterDefinition) -> dict[str, str]:
     """Return the server of the file share witness unless that was removed, and the path if it is the first witness."""
     is_first = definition.file_witness is FileWitnessKind.FILE_SHARE and not definition.witness_name
     names = {*(group.name for group in definition.groups), *(node.name for node in definition.nodes)}
-    if definition.share_server not in ("", *names):
+    server = share_server(definition)
+    if server not in ("", *names):
         return {"witness_server": ""}
     path = definition.settings.share_path if is_first else ""
-    return {"witness_path": path, "witness_server": definition.share_server}
+    return {"witness_path": path, "witness_server": server}
 
 
 def _lab_node(node: NodeDefinition) -> LabNode:

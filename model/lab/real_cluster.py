@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from model.cluster.settings import server_of
+from model.cluster.identity import server_at
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Table
 from model.values import replace
@@ -52,14 +52,15 @@ def _read_vm(table: Table, vm: LabVm) -> LabVm:
 
 
 def _read_witness_server(witness: Table, lab: Lab) -> str:
-    """Return the VM, role or host that `runs_on` names, or else the one with the name of the server in `path`."""
-    names = [*(vm.name for vm in lab.vms), *(role.name for role in lab.roles), *(node.name for node in lab.nodes)]
+    """Return the VM, role or host that `runs_on` names, or else the one whose name or address is in `path`."""
     given: str = witness.get("runs_on")
-    server = given or server_of(lab.witness_path)
-    found = next((name for name in names if name.lower() == server.lower()), "")
-    if given and witness.get("kind") != "file-share":
+    if not given:
+        return server_at(lab.witness_path, lab.groups, [node.definition() for node in lab.nodes], lab.buses)
+    names = [*(group.name for group in lab.groups), *(node.name for node in lab.nodes)]
+    found = next((name for name in names if name.lower() == given.lower()), "")
+    if witness.get("kind") != "file-share":
         witness.error("runs_on", "only a file share witness has a server", 'remove runs_on, or set kind = "file-share"')
-    elif given and not found:
+    elif not found:
         remedy = suggest(given, names) or "for a server outside this cluster, set path instead"
         witness.error("runs_on", f"there is no VM, role or host {given!r}", remedy)
     return found

@@ -254,7 +254,7 @@ _HOST_WITNESS_KEYS: Final[Schema] = {
         str,
         "",
         "The VM, role or host of this cluster that serves the file share. The witness fails with it.",
-        default_text="the server in `path`, if this cluster has one of that name",
+        default_text="the server in `path`, if this cluster has one with that name or address",
     ),
 }
 _OWNER_KEYS: Final[Schema] = {

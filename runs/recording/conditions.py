@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.identity import share_server
 from model.cluster.move_types import failing_back_by, saving_us
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import resiliency_us
@@ -246,7 +247,7 @@ def can_keep_quorum_alone(cluster: ClusterView, name: str) -> bool:
 
 def quorum_flaws(cluster: ClusterView) -> list[str]:
     """Describe each node that a healthy cluster cannot lose without losing quorum."""
-    server = cluster.definition.share_server
+    server = share_server(cluster.definition)
     group = cluster.group(server)
     share_host = server if group is None else cluster.node_name(group.owner)
     flaws = []

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from model import operations as op
 from model.cluster.definition import initiator_name
-from model.cluster.policy import AffinityRule, Policy
+from model.cluster.policy import Policy
 from model.cluster.vocabulary import US_PER_S, GroupState, LunId, NodeId
 from model.formats.canonical_json import dump
 from model.formats.toml_groups import POLICY_KEYS, policy_values
@@ -128,11 +128,6 @@ def set_group(name: str, policy: Policy, preferred: Iterable[int], possible: Ite
     """Return the operation that gives a group exactly this policy and these owners."""
     owners = {"preferred": list(preferred), "possible": list(possible)}
     return op.SetGroup(name, {**dict.fromkeys(POLICY_KEYS, op.DEFAULT), **policy_values(policy), **owners})
-
-
-def set_rule(rule: AffinityRule) -> op.SetAffinityRule:
-    """Return the operation that creates a rule, or adds its groups to the existing one."""
-    return op.SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)
 
 
 def together(

@@ -81,6 +81,29 @@ def test_witness_share_on_a_vm_or_host_is_recognised_by_its_path(old: str, serve
     assert lab_file.parse(PLAIN.replace(old, "FS01")).witness_server == server
 
 
+FILE_SERVER = """\
+[[group]]
+name = "Files"
+lun = 3
+resource = [
+    { name = "Address", type = "IP Address", properties = { address = "192.0.2.61" } },
+    { name = "FS02", type = "Network Name" },
+]
+"""
+
+
+@pytest.mark.parametrize(
+    ("host", "server"),
+    [("fs02.corp.example", "Files"), ("192.0.2.61", "Files"), ("192.0.2.12", "HV2"), ("192.0.2.62", "")],
+)
+def test_witness_share_is_recognised_by_the_network_name_or_address_of_its_server(host: str, server: str) -> None:
+    text = PLAIN.replace("lun = [", 'lun = [{ id = 3, size = "1 GiB" }, ') + FILE_SERVER
+    assert lab_file.parse(text.replace("fs01.corp.example", host)).witness_server == server
+    cluster = lab_file.parse(text).definition("id")
+    chosen = replace(cluster, settings=replace(cluster.settings, share_path=f"//{host}/Witness"))
+    assert lab_of(chosen).witness_server == server
+
+
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [

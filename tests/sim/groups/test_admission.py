@@ -17,7 +17,7 @@ from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, owners, send_request, set_group, set_rule, since, wait
+from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 PROMPT_S = 0.5
@@ -204,7 +204,7 @@ def test_drain_failback_and_eviction_move_offline_groups() -> None:
 def test_enforced_anti_affinity_binds_running_groups_only() -> None:
     world = lab(1, 2, memory_mb=(0, 0))
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
-    assert send_request(world, set_rule(apart), seconds=1).ok
+    assert send_request(world, op.SetAffinityRule.of(apart), seconds=1).ok
     assert "'apart' forbids D1" in send_request(world, op.Move("D1", "HyperV-2"), seconds=PROMPT_S).text
     assert send_request(world, op.Offline("D1"), seconds=20).ok
     assert send_request(world, op.Move("D1", "HyperV-2"), seconds=PROMPT_S).ok

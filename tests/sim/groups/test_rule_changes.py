@@ -10,7 +10,7 @@ from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from sim.faults.labs import Plan
 from tests.sim.groups.operations import lab
-from tests.sim.lab import database, leader, owners, running, send_request, set_rule, since, wait
+from tests.sim.lab import database, leader, owners, running, send_request, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
@@ -20,7 +20,10 @@ APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
 def test_new_rule_applies_to_later_moves_until_removed() -> None:
     world = lab(1, 2, 3)
     began = world.now
-    assert send_request(world, set_rule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
+    assert (
+        send_request(world, op.SetAffinityRule.of(APART), node=TWO).text
+        == "rule apart is set: different-node for D1, D2"
+    )
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
     refused = send_request(world, op.Move("D1", "HyperV-2"))
     assert (refused.ok, refused.code) == (False, "refused")
@@ -34,7 +37,7 @@ def test_new_rule_applies_to_later_moves_until_removed() -> None:
 @pytest.mark.conforms("affinity-rules")
 def test_rule_survives_cluster_restart() -> None:
     world = lab(1, 2, 3)
-    assert send_request(world, set_rule(APART)).ok
+    assert send_request(world, op.SetAffinityRule.of(APART)).ok
     for machine in world.machines.values():
         machine.kill()
     for machine in world.machines.values():
@@ -50,13 +53,13 @@ def test_rule_survives_cluster_restart() -> None:
 def test_vms_that_violate_new_rule_separate_at_next_placement() -> None:
     """Creating the rule moves nothing. A rule with the same name replaces it."""
     world = lab(1, 1, 2)
-    assert send_request(world, set_rule(APART)).ok
+    assert send_request(world, op.SetAffinityRule.of(APART)).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
     world.machines[ONE].kill()
     wait(world, 60)
     assert owners(world)["D1"] != owners(world)["D2"]
     together = AffinityRule("apart", RuleKind.SAME_NODE, ("D1", "D2"))
-    assert send_request(world, set_rule(together)).ok
+    assert send_request(world, op.SetAffinityRule.of(together)).ok
     assert leader(world).core.replica.database.rules == (together,)
 
 
@@ -64,7 +67,7 @@ def test_vms_that_violate_new_rule_separate_at_next_placement() -> None:
 def test_invalid_rule_is_refused_and_changes_nothing() -> None:
     """Cases: unknown group, blank name, contradiction, and removal of an unknown rule."""
     world = lab(1, 2, 3)
-    assert send_request(world, set_rule(APART)).ok
+    assert send_request(world, op.SetAffinityRule.of(APART)).ok
     before = database(world)
     different = RuleKind.DIFFERENT_NODE
     for rule, code in (
@@ -72,7 +75,7 @@ def test_invalid_rule_is_refused_and_changes_nothing() -> None:
         (AffinityRule(" ", different, ("D1", "D3")), "refused"),
         (AffinityRule("x", RuleKind.SAME_NODE, ("D1", "D2")), "refused"),
     ):
-        assert send_request(world, set_rule(rule), seconds=2).code == code, rule
+        assert send_request(world, op.SetAffinityRule.of(rule), seconds=2).code == code, rule
     assert send_request(world, op.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
     assert database(world) == before
 
