@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final
 
-from model.cluster.definition import FileWitnessKind
+from model.cluster.definition import FileWitnessKind, Role
 from model.cluster.hardware import incompatibilities
 from model.cluster.move_types import SAVED_MB_PER_S
 from model.cluster.networks import are_default
-from model.cluster.policy import Priority
+from model.cluster.policy import Priority, RestartAction
+from model.cluster.properties import Timing
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
 from model.formats.wording import describe_size, listed
@@ -27,9 +28,10 @@ from .settling import HORIZON_US
 
 PLACEMENT: Final = "placement"
 _WHEREVER_PLACED: Final = (DownReason.STORAGE, DownReason.SPACE, DownReason.NETWORK)
+_LONG_PAUSE: Final = "A volume whose coordinator is lost may pause for longer than `pending_timeout_ms` allows."
 
 
-def qualify(lab: Lab, result: CaseResult) -> CaseResult:
+def qualify(lab: Lab, timing: Timing, result: CaseResult) -> CaseResult:
     """Return the result with the unconfirmed assumptions on which it rests, and with what is missing for a verdict.
 
     Nothing is missing if the case fails whatever the unknown values are.
@@ -47,11 +49,18 @@ def qualify(lab: Lab, result: CaseResult) -> CaseResult:
         missing += [unknown.text for unknown in lab.unknowns if _affects(unknown, topics)]
     if result.verdict is not Verdict.FAILS:
         missing += [*_pool_gaps(lab, result.case), *_witness_gaps(lab, result.case), *_other_gaps(lab, result.case)]
+        if stopped := _stopped_by_volume_timeout(lab, timing, result.case):
+            if staying_down := [vm.name for vm in stopped if vm.policy.restart_action is RestartAction.DONT_RESTART]:
+                missing.append(f"{_LONG_PAUSE} `restart_action` then keeps {listed(staying_down)} down.")
+            else:
+                assumed.append(f"{_LONG_PAUSE} Its VMs then restart, which takes longer than is shown.")
     return replace(result, assumptions=(*result.assumptions, *assumed), not_assessed=(*result.not_assessed, *missing))
 
 
-def may_lack_facts(lab: Lab) -> bool:
+def may_lack_facts(lab: Lab, timing: Timing) -> bool:
     """Return False if `qualify` can find nothing missing for any failure of hosts."""
+    if _volume_may_time_out(timing, arbitrates=True):
+        return True
     return bool(lab.unknowns or lab.pool or lab.witness_server or isolates_hosts(lab, ()))
 
 
@@ -109,6 +118,29 @@ def _needs_witness(lab: Lab, case: FailureCase) -> bool:
 
 def _splits(lab: Lab, case: FailureCase) -> bool:
     return isolates_hosts(lab, case.parts) or any(part.kind is FailureKind.LINK for part in case.parts)
+
+
+def _volume_may_time_out(timing: Timing, *, arbitrates: bool) -> bool:
+    """Return True if VMs may be turned off before their volume has a new coordinator.
+
+    The nearest host pauses the volume first, and the farthest may have to lead. See `host_loss_times`.
+    """
+    pause_us = timing.detection - timing.shortest_detection + timing.regroup + timing.delay
+    if arbitrates:
+        pause_us += timing.longest_arbitration + timing.delay
+    return pause_us >= timing.pending + timing.storage_resiliency
+
+
+def _stopped_by_volume_timeout(lab: Lab, timing: Timing, case: FailureCase) -> list[Role]:
+    """Return the VMs that the loss of a coordinator may turn off. Any host may run them, or coordinate."""
+    if not _volume_may_time_out(timing, arbitrates=True):
+        return []
+    loses_hosts = _splits(lab, case) or bool(killed_by(lab, case.parts))
+    has_witness = lab.witness_lun is not None or lab.file_witness is not None
+    if not loses_hosts or not _volume_may_time_out(timing, arbitrates=has_witness and _needs_witness(lab, case)):
+        return []
+    luns = {volume.lun for volume in lab.volumes}
+    return [group for group in lab.groups if not luns.isdisjoint(group.luns)]
 
 
 def _pool_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:

@@ -62,6 +62,7 @@ class Assessor:
         start = with_failed_parts(lab, start)
         self._lab, self._start = lab, start
         self._cluster, self._catalogue = lab.definition(""), catalogue_of(lab)
+        self._timing = self._cluster.timing()
         self._losses: dict[FailureCase, list[tuple[HostLoss, ...]]] = {}  # of each case that `result` has computed
         self._failovers: Failovers | None = None
         with suppress(NeedsSimulation):
@@ -94,7 +95,7 @@ class Assessor:
     def survives(self, case: FailureCase) -> bool:
         """Return `result(case).survives`. For the failure of hosts alone, this is often much faster."""
         losses = None
-        if self._failovers is not None and not may_lack_facts(self._lab):
+        if self._failovers is not None and not may_lack_facts(self._lab, self._timing):
             catalogue = catalogue_of_case(self._lab, self._catalogue, case)
             losses = self._failovers.only_loses_hosts(stages_of(self._cluster, catalogue, case, ()))
         if (
@@ -121,7 +122,8 @@ class Assessor:
             result = replace(result, not_assessed=(GUESTS_MAY_MEET,))
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))
-        return qualify(self._lab, replace(result, cuts_vm_network=cuts_vm_network(self._lab, case)))
+        result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
+        return qualify(self._lab, self._timing, result)
 
     def scope_of(self, results: Iterable[CaseResult]) -> PlacementScope | None:
         """Return the placements for which the survived ones of this assessor's `results` hold, or None without any."""

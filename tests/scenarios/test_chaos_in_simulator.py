@@ -145,6 +145,16 @@ def test_weakness_that_does_no_harm_or_cannot_be_injected_is_inconclusive(fault:
 
 
 @pytest.mark.search
+def test_vm_that_stays_down_after_a_long_pause_of_its_volume_fails_the_run() -> None:
+    """H1 runs no VM, so only the assessment makes the run open with it."""
+    vm = 'owner = "H2", restart_action = "dont-restart"'
+    verdict = simulated_chaos(design(["", ""], [vm], DISK, TWO_PATHS, "[properties]\nPendingTimeout = 5000"), SHORT)
+    assert outcomes(verdict)[SURVIVES] == "failed"
+    first = verdict.timeline.tried_failures[0]
+    assert (first.name, first.down) == ("host H1", ("V1",))
+
+
+@pytest.mark.search
 def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     lab, _ = DEFECTS["two VMs overflow their other owner"]
     lab = replace(lab, accepted_failures=("host H1", "drain H1"))

@@ -267,6 +267,31 @@ def test_omitted_keys_are_assumptions_of_the_verdicts_that_need_them() -> None:
     assert list(found.values()) == [[keys[0]], list(keys[1:4]), [keys[4]], []]
 
 
+@pytest.mark.parametrize(
+    ("hosts", "profile", "properties", "verdict"),
+    [
+        (2, "ws2012r2", "PendingTimeout = 5000", Verdict.NOT_ASSESSED),
+        (2, "ws2012r2", "PendingTimeout = 10000", Verdict.SURVIVES),
+        (2, "ws2022", "PendingTimeout = 5000", Verdict.SURVIVES),  # storage resiliency keeps the VM
+        (3, "ws2012r2", "PendingTimeout = 5000", Verdict.SURVIVES),  # no arbitration is needed
+        (3, "ws2012r2", "PendingTimeout = 5000\nregroup_delay_ms = 6000", Verdict.NOT_ASSESSED),
+    ],
+)
+def test_pause_of_a_volume_must_end_before_the_timeout_of_a_vm_that_does_not_restart(
+    hosts: int, profile: str, properties: str, verdict: Verdict
+) -> None:
+    vm = f'{ON_H2}, restart_action = "dont-restart"'
+    lab = design([""] * hosts, [vm], DISK, "[properties]", properties, profile=profile)
+    assert result_of(lab, "host H1").verdict is verdict
+    assert Assessor(lab).survives(case("host H1")) == (verdict is Verdict.SURVIVES)
+    assert result_of(lab, "drain H2").verdict is Verdict.SURVIVES
+
+
+def test_restart_after_a_long_pause_of_a_volume_is_mentioned() -> None:
+    result = result_of(design(["", ""], [ON_H2], DISK, "[properties]\nPendingTimeout = 5000"), "host H1")
+    assert (result.verdict, "pending_timeout_ms" in "".join(result.assumptions)) == (Verdict.SURVIVES, True)
+
+
 def test_unknown_makes_a_case_not_assessed_unless_it_fails_anyway() -> None:
     lab = design([""] * 3, [ON_H1], '[[unknown]]\ntext = "X."\naffects = ["placement", "volume"]')
     assert verdicts(lab, "host H1", "host H2", "volume CSV1", "volume CSV2") == [
