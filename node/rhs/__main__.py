@@ -13,13 +13,14 @@ import sys
 import threading
 
 from model.formats.canonical_json import Malformed
+from runtime.process import process_table
 
 from .hosting import ResourceHost
 from .protocol import MAX_LINE, CallReply, decode_call, encode
 
 
 def main() -> int:
-    """Serve until standard input closes, then kill the whole process group."""
+    """Serve until standard input closes, then kill all that the resources have started, and this process."""
     replies = os.fdopen(os.dup(sys.stdout.fileno()), "wb", buffering=0)
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # keep output from resources out of the reply stream
     lock = threading.Lock()
@@ -36,6 +37,9 @@ def main() -> int:
         print(f"malformed call from the node: {error}", file=sys.stderr)
     finally:
         if os.getpgrp() == os.getpid():
+            if mark := os.environ.get(process_table.MONITOR_VARIABLE):
+                started = process_table.with_variable(process_table.MONITOR_VARIABLE, mark)
+                process_table.send_all(started, signal.SIGKILL)
             os.killpg(os.getpgrp(), signal.SIGKILL)
     return 1
 

@@ -1,6 +1,6 @@
 """The node's side of the resource monitor (RHS): starts the process, sends it calls, and kills it.
 
-There is one monitor at a time. It has its own process group, so killing it also kills everything its resources started.
+There is one monitor at a time. Killing it also kills everything that its resources have started.
 The monitor's exit is reported exactly once. The next call starts a new monitor.
 """
 
@@ -11,12 +11,13 @@ import contextlib
 import os
 import signal
 import subprocess
+import uuid
 from collections.abc import Callable
 from typing import Final
 
 from model.formats.canonical_json import Malformed
 from node.core.interface.effects import CallResource
-from runtime.process import python_child
+from runtime.process import process_table, python_child
 from runtime.process.logs import Logger
 
 from .protocol import MAX_LINE, Call, CallReply, decode_reply, encode
@@ -39,6 +40,7 @@ class Monitor:
         self._process: subprocess.Popen[bytes] | None = None
         self._hung: subprocess.Popen[bytes] | None = None
         self._reader: asyncio.Task[None] | None = None
+        self._mark = uuid.uuid4().hex
 
     @property
     def pid(self) -> int:
@@ -67,7 +69,7 @@ class Monitor:
         """Kill the monitor and its resources. The death is reported through `died`."""
         self._log.warning("killing the resource monitor", reason=reason, pid=self.pid)
         if self._process is not None:
-            _kill(self._process)
+            self._kill(self._process)
 
     @property
     def hangs(self) -> bool:
@@ -89,7 +91,7 @@ class Monitor:
         if reader is not None:
             reader.cancel()
         if process is not None:
-            _kill(process)
+            self._kill(process)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(_KILL_TIMEOUT_S)
 
@@ -99,6 +101,7 @@ class Monitor:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             process_group=0,
+            env={**os.environ, process_table.MONITOR_VARIABLE: self._mark},
         )
         self._process = process
         self._reader = asyncio.get_running_loop().create_task(self._read(process), name="resource monitor")
@@ -119,15 +122,15 @@ class Monitor:
             reason = f"it sent a malformed reply: {error}"
         finally:
             transport.close()
-        _kill(process)
+        self._kill(process)
         status = await asyncio.to_thread(process.wait)
         self._log.warning("resource monitor exited", pid=process.pid, status=status)
         if self._process is process:
             self._process = self._reader = None
             self._died(reason)
 
-
-def _kill(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGKILL to the whole process group."""
-    with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, signal.SIGKILL)
+    def _kill(self, process: subprocess.Popen[bytes]) -> None:
+        """Send SIGKILL to the whole process group, and to the processes that have left it."""
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process_table.send_all(process_table.with_variable(process_table.MONITOR_VARIABLE, self._mark), signal.SIGKILL)

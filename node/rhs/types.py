@@ -14,10 +14,13 @@ import socket
 import subprocess
 import threading
 import time
+import uuid
 from collections.abc import Mapping
 from pathlib import Path
 from types import ModuleType
 from typing import Final, Protocol
+
+from runtime.process import process_table
 
 STOP_S: Final = 20.0
 """Time between SIGTERM and SIGKILL for an application; well below PendingTimeout."""
@@ -25,6 +28,9 @@ CONNECT_S: Final = 2.0
 """Timeout for connecting to a local address."""
 ACCEPT_RETRY_S: Final = 0.1
 BACKLOG: Final = 16
+_EXIT_POLL_S: Final = 0.02
+_APPLICATION_VARIABLE: Final = "HVC_APPLICATION"
+"""Marks the processes of one start of an application, so that they are found after their parent has exited."""
 
 
 class CannotRun(Exception):
@@ -119,7 +125,10 @@ class RecordOnly:
 
 
 class GenericApplication:
-    """A process that runs while the resource is online. Properties: `command_line`, optional `current_directory`."""
+    """A process that runs while the resource is online. The processes that it starts end with it.
+
+    Properties: `command_line`, optional `current_directory`.
+    """
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._command = shlex.split(properties["command_line"])
@@ -127,29 +136,56 @@ class GenericApplication:
             raise CannotRun("its command line is empty")
         self._directory = properties.get("current_directory", "/")
         self._process: subprocess.Popen[bytes] | None = None
+        self._mark = uuid.uuid4().hex
+        self._started: dict[int, int] = {}  # the start time of each process that it is known to have started, by pid
 
     def online(self) -> None:
         """Start the process without waiting for readiness. Its output goes to the monitor's log."""
+        env = {**os.environ, _APPLICATION_VARIABLE: self._mark}
         try:
-            self._process = subprocess.Popen(self._command, cwd=self._directory, stdin=subprocess.DEVNULL)
+            self._process = subprocess.Popen(self._command, cwd=self._directory, stdin=subprocess.DEVNULL, env=env)
         except (OSError, ValueError) as error:
             raise CannotRun(f"{self._command[0]}: {error}") from None
 
     def offline(self) -> None:
-        """Send SIGTERM, then SIGKILL if the process has not exited after STOP_S."""
+        """Send SIGTERM to the process, and after its exit to those that it leaves. Kill the rest after STOP_S."""
         process = self._process
-        if process is None or process.poll() is not None:
+        if process is None:
             return
+        end_s = time.monotonic() + STOP_S
+        self._processes()  # now, because an orphan that has cleared its environment cannot be found
         process.send_signal(signal.SIGTERM)
-        try:
+        with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(STOP_S)
-        except subprocess.TimeoutExpired:
-            self.terminate()
+        process_table.send_all(self._processes(), signal.SIGTERM)
+        self._until_exit(end_s)
+        self.terminate()
 
     def terminate(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
+        """Kill the process and all that it has started, and wait until they have released their ports and files."""
+        if self._process is None:
+            return
+        end_s = time.monotonic() + STOP_S
+        pids = self._processes()
+        self._process.kill()
+        while pids and time.monotonic() < end_s:  # one may have started another just before it was killed
+            process_table.send_all(pids, signal.SIGKILL)
+            time.sleep(_EXIT_POLL_S)
+            pids = self._processes()
+        self._process.wait()
+
+    def _until_exit(self, end_s: float) -> None:
+        while self._processes() and time.monotonic() < end_s:
+            time.sleep(_EXIT_POLL_S)
+
+    def _processes(self) -> list[int]:
+        """Return the pids of the application's live processes, and remember them."""
+        pids = process_table.with_variable(_APPLICATION_VARIABLE, self._mark)
+        if self._process is not None and self._process.poll() is None:
+            pids += process_table.descendants(self._process.pid)
+        known = self._started | {pid: process_table.start_time(pid) for pid in pids}
+        self._started = known  # replaced, because `terminate` runs in another thread
+        return [pid for pid, started in known.items() if started and process_table.start_time(pid) == started]
 
     def looks_alive(self) -> bool:
         return self._process is not None and self._process.poll() is None

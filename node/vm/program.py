@@ -212,9 +212,7 @@ class Program:
 def signal_all(mark: str, number: signal.Signals) -> int:
     """Signal all processes that have the marker, and return how many there were."""
     found = find_marked(mark)
-    for pid in found:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, number)
+    process_table.send_all(found, number)
     return len(found)
 
 

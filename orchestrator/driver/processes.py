@@ -19,10 +19,10 @@ from typing import Final
 
 from model.errors import Exit, Failure
 from orchestrator.waiting import waiting_for
-from runtime.process import log_rotation, parent, python_child, ready, termination
+from runtime.process import log_rotation, parent, process_table, python_child, ready, termination
 from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
-from runtime.process.process_table import session, start_time
+from runtime.process.process_table import start_time
 
 from .state import MARK, LabDir, ProcessRecord, ProcessRole, ProcessSpec, ProcessState, marked, process_state
 
@@ -185,15 +185,23 @@ def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
     """
     if process_state(record, boot) is ProcessState.DEAD:
         return False
-    others = session(record.pid) if number in _SESSION_SIGNALS else ()
+    others = _on_machine_of(record.pid) if number in _SESSION_SIGNALS else ()
     try:
         os.kill(record.pid, number)
     except ProcessLookupError:
         return False
-    for pid in others:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, number)
+    process_table.send_all(others, number)
     return True
+
+
+def _on_machine_of(leader: int) -> list[int]:
+    """Return the other processes of a session, and the daemons of its resources, which have left it."""
+    members = process_table.session(leader)
+    marks = {process_table.environment_of(pid).get(process_table.MONITOR_VARIABLE) for pid in members}
+    marks.discard(process_table.environment_of(leader).get(process_table.MONITOR_VARIABLE))
+    for mark in filter(None, marks):
+        members += process_table.with_variable(process_table.MONITOR_VARIABLE, mark)
+    return members
 
 
 async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> bool:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -15,6 +17,8 @@ import psutil
 
 from . import system
 
+MONITOR_VARIABLE: Final = "HVC_MONITOR"
+"""Marks a resource monitor and all that its resources start, which may leave its process group and its session."""
 _GONE: Final = (psutil.Error, OSError)
 """Raised for a process that has just exited, or that belongs to another user."""
 _TICKS_PER_S: Final = 100
@@ -82,6 +86,21 @@ def parent_with_argument(pid: int, argument: str) -> int:
 def with_variable(name: str, value: str) -> list[int]:
     """Return the sorted pids of the other processes that started with this value in their environment."""
     return [pid for pid in psutil.pids() if pid != os.getpid() and environment_of(pid).get(name) == value]
+
+
+def descendants(pid: int) -> list[int]:
+    """Return the pids of a process's children, their children, and so on. An orphan is no longer among them."""
+    try:
+        return [child.pid for child in psutil.Process(pid).children(recursive=True)]
+    except _GONE:
+        return []
+
+
+def send_all(pids: Iterable[int], number: signal.Signals) -> None:
+    """Send a signal to each of these processes that still exists, and is ours."""
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
 
 
 def session(leader: int) -> list[int]:

@@ -198,6 +198,45 @@ async def test_monitor_crash_is_reported_and_kills_its_applications(node: Node) 
     assert node.monitor.pid not in (0, first)
 
 
+WORKERS = {
+    "in the process group": "sh worker.sh",
+    "in its own process group": "timeout 300 sh worker.sh",
+    "as a daemon": "setsid --fork sh worker.sh",
+}
+
+
+async def start_with_worker(node: Node, folder: Path, command: str) -> tuple[ResourceDefinition, int]:
+    """Start an application whose script runs a worker with this command. Return it, and the worker's pid."""
+    (folder / "worker.sh").write_text("echo $$ >new; mv new pid; exec sleep 300")
+    (folder / "app.sh").write_text(f"{command} & while :; do sleep 0.1; done")
+    properties = (("command_line", "sh app.sh"), ("current_directory", str(folder)))
+    application = ResourceDefinition("Wrapper", "Generic Application", properties)
+    assert await node.call(EntryPoint.ONLINE, application) == (True, "")
+    await wait_for_file(folder / "pid")
+    return application, int((folder / "pid").read_text())
+
+
+@pytest.mark.parametrize("entry", [EntryPoint.OFFLINE, EntryPoint.TERMINATE])
+@pytest.mark.parametrize("command", [*WORKERS.values(), "env -i /bin/sh worker.sh"])
+async def test_application_ends_with_the_processes_that_it_has_started_and_no_others(
+    node: Node, tmp_path: Path, command: str, entry: EntryPoint
+) -> None:
+    other = ResourceDefinition("Sleeper", "Generic Application", (("command_line", "sleep 1000"),))
+    await node.call(EntryPoint.ONLINE, other)
+    application, worker = await start_with_worker(node, tmp_path, command)
+    assert await node.call(entry, application) == (True, "")
+    assert not is_running(worker)
+    assert await node.call(EntryPoint.IS_ALIVE, other) == (True, "")
+
+
+@pytest.mark.parametrize("command", WORKERS.values(), ids=WORKERS)
+async def test_monitor_crash_kills_the_workers_of_its_applications(node: Node, tmp_path: Path, command: str) -> None:
+    _, worker = await start_with_worker(node, tmp_path, command)
+    os.kill(node.monitor.pid, signal.SIGKILL)
+    await node.died
+    await wait_for_exit(worker)
+
+
 async def test_hung_call_blocks_neither_other_resources_nor_terminate(
     node: Node, script: Callable[[str], ResourceDefinition]
 ) -> None:
