@@ -523,6 +523,10 @@ class Timing:
             max(shortest, us(p.cross_subnet_delay_ms) * p.cross_subnet_threshold),
             max(shortest, us(p.cross_site_delay_ms) * p.cross_site_threshold),
         )
+        path_grace = max(us(p.path_loss_grace_ms), RELOGIN_US)
+        # The scale cannot shorten that grace as much, and a guest that outlasts it at real timing must still do so.
+        graces_per_timeout = p.guest_disk_timeout_ms / max(p.path_loss_grace_ms, RELOGIN_US / US_PER_MS)
+        guest_disk = max(us(p.guest_disk_timeout_ms), int(path_grace * min(graces_per_timeout, 2)))
         return Timing(
             delay=delay,
             threshold=p.same_subnet_threshold,
@@ -541,10 +545,10 @@ class Timing:
             failover_period=us(p.failover_period_ms),
             retry=us(p.retry_period_on_failure_ms),
             pending=us(p.pending_timeout_ms),
-            path_grace=max(us(p.path_loss_grace_ms), RELOGIN_US),
+            path_grace=path_grace,
             scsi=us(max(p.slow_command_timeout_ms, p.scsi_timeout_ms)),
             link_down=us(p.scsi_timeout_ms),
-            guest_disk=us(p.guest_disk_timeout_ms),
+            guest_disk=guest_disk,
             balance=us(p.auto_balancer_interval_ms),
             group_dependency=us(p.group_dependency_timeout_ms),
             scale=p.time_scale,

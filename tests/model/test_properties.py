@@ -88,3 +88,12 @@ def test_lease_expires_before_another_leader_can_be_elected(
     assert timing.detection == timing.delay * threshold
     assert min(timing.detection_at) == timing.detection, "the lease also ends first for a peer in another site"
     assert all(getattr(timing, f.name) >= 0 for f in fields(Timing) if f.name != "detection_at")
+
+
+@pytest.mark.parametrize("time_scale", [0.01, 0.1, 1.0])
+@pytest.mark.parametrize(("grace_ms", "is_outlasted"), [(500, True), (5_000, True), (11_000, False), (20_000, False)])
+def test_time_scale_does_not_change_whether_a_guest_outlasts_the_loss_of_its_paths(
+    time_scale: float, grace_ms: int, is_outlasted: bool
+) -> None:
+    timing = Timing.of(Properties(time_scale=time_scale, path_loss_grace_ms=grace_ms, guest_disk_timeout_ms=10_000))
+    assert (timing.guest_disk > timing.path_grace) is is_outlasted
