@@ -214,6 +214,12 @@ def _of_failures(lab: Lab) -> Iterator[str]:
             "memory and is not assessed, unless it was started in a running lab."
         )
     yield "A storage path or a network fails for all hosts at once."
+    staying = [group.name for group in lab.groups if group.policy.restart_action is not RestartAction.RESTART_NOTIFY]
+    if staying:
+        yield (
+            "A host that loses all its storage paths is not assessed. `restart_action` may then keep "
+            f"{listed(staying)} down, which `hvc chaos` tries."
+        )
     if lab.pool is not None:
         yield "Every host has the same drives in the pool. Drive failures and repairs are not assessed."
     if any(node.site for node in lab.nodes):

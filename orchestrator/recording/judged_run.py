@@ -124,8 +124,7 @@ class JudgedRun:
         if recorder.timeline.last_change_s > began_s:
             await recorder.until_served(REQUEST_S if unserved else limit_s)
         await self._stop_workload()
-        # A scenario without criteria may intend a failing program.
-        if recorder.timeline.began.criteria is not None and not (unserved or has_waited or recorder.timeline.errors):
+        if not (unserved or has_waited or recorder.timeline.errors):
             await recorder.check_programs(self.recovery_s)
         if not unserved:
             await self._until_addresses_are_held()

@@ -287,8 +287,12 @@ async def _play(
         return await judged.conclude()
     hosts = recorder.clusters[HOSTS].observer
     steps = len(scenario.steps)
+
+    async def check_programs(groups: Sequence[str]) -> None:
+        await recorder.check_programs(judged.recovery_s, roles=() if "all" in groups else groups)
+
     try:
-        problem = await runner.run_steps(switched_on)
+        problem = await runner.run_steps(switched_on, check_programs)
     except StepNotPlayed as error:
         recorder.error(error.text)
         problem = ""

@@ -273,6 +273,18 @@ def kill_round(attacks: Sequence[Attack], host: str) -> AttackRound:
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
+def storage_rounds(attacks: Sequence[Attack], cluster: ClusterView) -> list[AttackRound]:
+    """Return the cuts from the array of the hosts with a group that never fails over after a failure of its own.
+
+    Such a group survives only if it is moved before its disk times out, which no assessment covers.
+    """
+    groups = [group for group in cluster.groups if group.desired_online and group.clustered]
+    staying = [group for group in groups if group.policy.restart_action is not RestartAction.RESTART_NOTIFY]
+    hosts = {cluster.node_name(group.owner) for group in staying}
+    cuts = [attack for attack in attacks if attack.kind == "cut-array" and attack.target in hosts and not attack.risk]
+    return [AttackRound((cut,), pause=2.0, brief=False, aim=None) for cut in cuts]
+
+
 def hosts_with(clusters: Sequence[ClusterView], matches: Callable[[ResourceDefinition], bool]) -> set[str]:
     """Return the hosts on which a role runs a matching resource. `clusters` has the host cluster first."""
     hosts, *nested = clusters

@@ -32,6 +32,7 @@ from .attacks import (
     kill_round,
     opening_round,
     select,
+    storage_rounds,
 )
 from .design import AssessedDesign, AssessedFailure
 from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
@@ -141,6 +142,9 @@ async def play(
             return not attacker.is_unrecovered
         crashed = _hosts_to_crash(design, plan.select(possible, risky=False), start, recorder)
         await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
+        if attacker.may_continue:
+            now = (await clusters[HOSTS].state()).cluster  # the kills have moved groups
+            await attacker.run_singly(storage_rounds(attacks, now), fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
         if plan.judged_criteria().require_failover:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
@@ -367,19 +367,22 @@ class Recorder(ABC):
                 await self.clock.sleep(TICK_S)
         return []
 
-    async def check_programs(self, limit_s: float, stop: StopRequest | None = None) -> bool:
+    async def check_programs(
+        self, limit_s: float, stop: StopRequest | None = None, roles: Collection[str] = ()
+    ) -> bool:
         """Wait until each of the user's programs `has_lasted`, and record the result. Raises Failure.
 
         The cluster gets `limit_s` to cure one that fails. Return False if one has not lasted, or the wait was stopped.
+        `roles` limits the check to the programs of those roles.
         """
         if self.timeline.failing_programs:
             return False
         began_s = report_at_s = self.clock.now_s()
-        while self._expected_programs():
+        while self._expected_programs(roles):
             await self.poll()
             await self.read_facts()
             now_s = self.clock.now_s()
-            runs = self._expected_programs()
+            runs = self._expected_programs(roles)
             waiting = [program for program, run in runs.items() if run is None or not program.has_lasted(run)]
             names = listed([str(program) for program in waiting])
             if not waiting:
@@ -403,12 +406,15 @@ class Recorder(ABC):
             await self.clock.sleep(POLL_S)
         return True
 
-    def _expected_programs(self) -> dict[ProgramRecord, RunView | None]:
+    def _expected_programs(self, roles: Collection[str] = ()) -> dict[ProgramRecord, RunView | None]:
         """Return the user's programs in the groups that should be served, each with its group's instance, if any."""
         expected = {stats.vm for stats in self.timeline.expected_clients()}
+        chosen = {name.lower() for name in roles}
         programs = {}
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
+                if chosen and group.role.name.lower() not in chosen:
+                    continue
                 for resource in group.role.resources:
                     if resource.runs_program and group.client in expected:
                         program = self._programs.of(group.client, resource.name)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeAlias
 
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
@@ -34,6 +35,8 @@ from runs.clock import ShownWait
 from .continuity import Continuity, after_handovers, holds_from_action, in_transit
 from .lab import ScenarioLab
 from .moves import RequestedMoves, may_move
+
+CheckPrograms: TypeAlias = Callable[[Sequence[str]], Awaitable[None]]
 
 LAST_REPLIES_S: Final = 600
 """How long a scenario waits for the replies that are missing after its last step, on the lab's clock."""
@@ -82,20 +85,30 @@ class ScenarioRunner:
         self._damaged_nodes: set[str] = set()
         self._stopped_nodes: set[str] = set()  # the guest nodes whose VMs a step has stopped
 
-    async def run_steps(self, started_s: float = 0.0) -> str:
+    async def run_steps(self, started_s: float = 0.0, check_programs: CheckPrograms | None = None) -> str:
         """Run all steps, and return the first failure or "". Raises Failure if the lab cannot be reached.
 
-        `started_s` is when the lab started, on its clock.
+        `started_s` is when the lab started, on its clock. `check_programs` gets the groups that a step has found
+        online just before a repair, because their programs may work only on the host that returns.
         """
         for number in range(1, len(self._scenario.steps) + 1):
             problem = await self.run_step(number, started_s)
             if problem or self._replies.problem():
                 self.failed_step = number
                 return self._replies.problem() or problem
+            if check_programs is not None and (groups := self._online_before_repair(number)):
+                await check_programs(groups)
         end_us = self._now_us() + LAST_REPLIES_S * US_PER_S
         while self._replies.unanswered() and not self._replies.problem() and self._now_us() < end_us:
             await self._lab.clock.sleep(self._lab.poll_s)
         return self._replies.problem(final=True)
+
+    def _online_before_repair(self, number: int) -> tuple[str, ...]:
+        """Return the groups that a step expects to be online, if a repair follows at no set time."""
+        step, *later = self._scenario.steps[number - 1 :]
+        following = later[0].action if later else RepairAll()
+        is_repair = isinstance(following, Fault) and following.IS_REPAIR
+        return step.expect.online if step.expect is not None and is_repair and not self._scenario.timed else ()
 
     async def run_step(self, number: int, started_s: float = 0.0) -> str:
         """Run the scenario's next step when it is due, and return why it failed or "". Raises Failure."""

@@ -32,6 +32,7 @@ DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
 PROGRAMS_LAST: Final = "hosts: the programs of roles keep running"
+PROGRAMS_WORK: Final = "hosts: the programs of roles do their work"
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
 _KILL_ONE_HOST: Final = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
 
@@ -436,6 +437,15 @@ def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResu
     period = Gap(faults[-1].began.at_s if faults else timeline.begin_s, checked.at_s)
     remedy = "make it start on each possible owner, also after a crash"
     return CheckResult(PROGRAMS_LAST, FAILED, text, remedy, checked.group, period)
+
+
+def unchecked_work(timeline: RunTimeline, checked: ProgramsChecked) -> Iterator[CheckResult]:
+    """Yield what a run lacks if no command of the user's has used the programs. One that hangs keeps running too."""
+    criteria = timeline.began.criteria or Criteria()
+    has_evidence = criteria.verify or (criteria.workload and not criteria.watch)
+    if checked.lasted and not has_evidence:
+        text = f"nothing has used {listed(checked.lasted)}, and a program also runs while it waits for a stale lock"
+        yield CheckResult(PROGRAMS_WORK, NOT_CHECKED, text, "add a verify command that uses each program")
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

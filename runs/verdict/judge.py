@@ -132,6 +132,7 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
         yield availability.check_recovery(timeline)
     if timeline.program_check is not None:
         yield availability.check_programs(timeline, timeline.program_check)
+        yield from availability.unchecked_work(timeline, timeline.program_check)
     served = availability.check_served(timeline)
     failed_s = timeline.steps.at_s if timeline.steps is not None and timeline.steps.problem else math.inf
     if served.outcome is FAILED and any(fault.repaired_s > failed_s for fault in timeline.faults.values()):

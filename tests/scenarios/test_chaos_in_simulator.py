@@ -11,6 +11,7 @@ from analysis.assess.start_state import StartState
 from model import operations as op
 from model.cluster.settings import CORE_GROUP
 from model.errors import Failure
+from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
 from model.lab.lab import Lab
 from model.lab.scenario_file import parse
@@ -152,6 +153,22 @@ def test_vm_that_stays_down_after_a_long_pause_of_its_volume_fails_the_run() -> 
     assert outcomes(verdict)[SURVIVES] == "failed"
     first = verdict.timeline.tried_failures[0]
     assert (first.name, first.down) == ("host H1", ("V1",))
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("grace_ms", "outcome"), [(20_000, FAILED), (5_000, PASSED)])
+def test_host_of_a_vm_that_must_not_restart_loses_the_array_before_any_random_fault(
+    grace_ms: int, outcome: JunitOutcome
+) -> None:
+    vms = [ON_H1, ON_H1, 'owner = "H3", restart_action = "dont-restart"']
+    properties = f"[properties]\nguest_disk_timeout_ms = 10000\npath_loss_grace_ms = {grace_ms}"
+    text = design_text(["", "", ""], vms, DISK, TWO_PATHS, properties)
+    # On a shared volume, its I/O would be redirected.
+    text = text.replace(', { name = "CSV2", lun = 3 }', "").replace('"V3", volume = "CSV1"', '"V3", lun = 3')
+    lab = parse("own-lun", text).lab
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001))
+    assert "cut H3 array" in [fault.began.text for fault in verdict.timeline.faults.values()]
+    assert verdict.outcome is outcome
 
 
 @pytest.mark.search

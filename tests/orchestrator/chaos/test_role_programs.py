@@ -191,3 +191,28 @@ def test_requests_that_change_nothing_are_no_test(tmp_path: Path) -> None:
     script = "set -e; hvc online A; hvc online Shop; hvc online Program; hvc resume HV-1; hvc heal --all; sleep 2"
     status, verdict = attack(tmp_path, NAMED_DATABASE, "--watch", "--workload=" + script.replace("hvc ", f"{PROGRAM} "))
     assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [TESTED])
+
+
+@pytest.mark.parametrize(
+    "program", [LOCKING_PROGRAM.format(on_stale_lock="true"), ONE_HOST_PROGRAM], ids=["lock", "host"]
+)
+@pytest.mark.parametrize("repair", ["", ', { do = "start", target = "HV-3" }'], ids=["no repair", "repair"])
+def test_scenario_that_expects_a_role_online_fails_if_its_program_keeps_exiting(
+    tmp_path: Path, program: str, repair: str
+) -> None:
+    (tmp_path / "app.sh").write_text(program)
+    (tmp_path / "lab.toml").write_text(LAB.format(resource=APPLICATION.format(folder=tmp_path)))
+    kill = '{ do = "kill", target = "HV-3", expect = { within_s = 300, online = "all" } }'
+    (tmp_path / "crash.toml").write_text(f'why = "The role fails over."\nlab = "lab.toml"\nstep = [{kill}{repair}]')
+    done = Hvc(tmp_path)("run", "--trust", "crash.toml", timeout=600)
+    assert done.returncode == Exit.FAILED
+    assert "'Program' of Shop had" in done.stdout + done.stderr
+
+
+def test_worker_that_holds_a_lock_ends_with_its_program_and_with_its_host(tmp_path: Path) -> None:
+    daemon = "setsid --fork sh -c 'exec sleep 600'"  # it inherits the lock
+    (tmp_path / "app.sh").write_text(f"exec 9>lock; flock --nonblock 9 || exit 1; {daemon}; exec sleep 600")
+    script = "set -e; hvc move Shop HV-2; hvc kill HV-2; sleep 8; hvc start HV-2".replace("hvc ", f"{PROGRAM} ")
+    status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}")
+    assert status == Exit.OK
+    assert PROGRAMS_LAST in checks_with("passed", verdict)

@@ -13,7 +13,7 @@ from model.scenario.faults import FaultImpact
 from model.values import replace
 from orchestrator.chaos.html_report import render
 from runs.verdict import records as rec
-from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, PROGRAMS_LAST, SERVED
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, PROGRAMS_LAST, PROGRAMS_WORK, SERVED
 from runs.verdict.check import INCONCLUSIVE, PASSED
 from runs.verdict.conduct import REPLAYED, TESTED
 from runs.verdict.design import MAINTENANCE
@@ -596,3 +596,12 @@ def test_check_of_programs_does_not_pass_for_a_later_fault(later_failovers: int,
         run.fail_over()
     outcomes = {check.name: check.outcome.value for check in judge(run.end()).checks}
     assert outcomes[PROGRAMS_LAST] == outcome
+
+
+@pytest.mark.parametrize(("verify", "is_unchecked"), [("", True), ("./use-it.sh", False)])
+def test_last_line_says_that_nothing_has_used_a_running_program(verify: str, is_unchecked: bool) -> None:
+    run = after_a_failover(replace(ATTACK, verify=verify))
+    run.add(rec.ProgramsChecked(("'Program' of D1",)))
+    verdict = judge(run.end())
+    assert (PROGRAMS_WORK in [check.name for check in verdict.checks]) is is_unchecked
+    assert (PROGRAMS_WORK in verdict.headline) is is_unchecked
