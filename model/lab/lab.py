@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import re
+import string
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
@@ -22,12 +23,13 @@ from model.cluster.definition import (
     initiator_name,
 )
 from model.cluster.guest_setup import GuestSetup
-from model.cluster.networks import BUS_LETTERS, DEFAULT_NETWORKS, ClusterNetwork, buses_of
+from model.cluster.networks import DEFAULT_NETWORKS, ClusterNetwork, buses_of
 from model.cluster.policy import AffinityRule, GroupSet
 from model.cluster.properties import Properties
 from model.cluster.resources import ResourceDefinition
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
+from model.scenario import targets
 from model.storage.scsi import Transport
 from model.values import replace
 from model.vms.guest_network import FixedPort, FloatingAddress, guest_port_name
@@ -51,9 +53,12 @@ MAX_REDUNDANCY: Final = 3
 
 DNS_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
 UNC_PATH: Final = re.compile(r"\\\\[^\\\x00-\x1f]+\\[^\x00-\x1f]+")
-RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "first-witness", "switch", "console")
-"""Names that nodes cannot have, because the lab's other processes use them for records, logs and data directories."""
-BROKER_NAMES: Final = tuple(f"bus-{bus.lower()}" for bus in BUS_LETTERS)
+RESERVED_NODE_NAMES: Final = (
+    *("array", "san", "witness", "first-witness", "switch", "console"),
+    *(f"{targets.BUS}{letter}" for letter in string.ascii_lowercase + string.digits),
+    *(targets.ALL_NODES, targets.LEADER, targets.ORCHESTRATOR),
+)
+"""Names that nodes cannot have: those of the lab's other processes, and the words for the targets of a fault."""
 
 
 @dataclass(frozen=True, slots=True)

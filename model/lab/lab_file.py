@@ -21,7 +21,7 @@ from model.values import replace
 
 from . import groups, guest_clusters, sites, storage
 from .guest_network import read_guest_network
-from .lab import BROKER_NAMES, LAB_TIME_SCALE, RESERVED_NODE_NAMES, Lab, LabNode
+from .lab import LAB_TIME_SCALE, RESERVED_NODE_NAMES, Lab, LabNode
 from .networks import read_networks
 from .real_cluster import read_real_cluster
 from .schema import LAB_KEYS
@@ -170,9 +170,9 @@ def _read_nodes(top: Table) -> list[LabNode]:
     nodes: list[LabNode] = []
     for table, number in zip(tables, ids, strict=True):
         name = table.get("name")
-        if name.lower() in (*RESERVED_NODE_NAMES, *BROKER_NAMES):
-            remedy = f"choose a name other than {', '.join(RESERVED_NODE_NAMES)}, bus-a, bus-b and so on"
-            table.error("name", f"{name!r} is reserved for another process of the lab", remedy)
+        if name.lower() in RESERVED_NODE_NAMES:
+            text = f"{name!r} is reserved, because it means something else as a process or the target of a fault"
+            table.error("name", text, f'choose another name, such as "{name}-host"')
         if name.isdecimal():
             table.error("name", f"{name!r} would be mistaken for a node id", "add a letter")
         keys = ("weight", "site", "rack", "chassis", "subnet", "memory_mb", "processors", "outside")

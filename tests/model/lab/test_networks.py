@@ -75,7 +75,7 @@ def test_unknown_network_or_adapter_is_refused(link: str) -> None:
         ('"iSCSI"', '"Team"', "an adapter is also named 'Team'"),
         ('"iSCSI"', '"b"', "the letter of another network"),
         ('"iSCSI"', '"cluster"', "network name"),
-        ('"HV2"', '"bus-c"', "reserved"),
+        *[('"HV2"', f'"{name}"', "reserved") for name in ("bus-c", "bus-1", "Leader", "all", "orchestrator")],
         ("adapter = [", "buses = { ports = [0, 0] }\nadapter = [", "2 ports for 4 cluster networks"),
     ],
 )
