@@ -6,6 +6,7 @@ import asyncio
 import json
 import secrets
 import shlex
+import zlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -164,8 +165,7 @@ def chaos(
     seed = secrets.randbelow(1_000_000) if seed is None else seed
     schedule = save or ReportPath().convert(f"chaos-{'watch' if criteria.watch else seed}.toml", None, None)
     history = history or ReportPath().convert(f"{str(schedule).removesuffix('.toml')}.jsonl", None, None)
-    _require_replaceable(schedule, "Recorded by `hvc chaos`", "--save")
-    _require_replaceable(history, '"RunBegan"', "--history")
+    _require_replaceable(schedule, history)
     default_s = MAX_SECONDS if criteria.watch and criteria.workload else None
     seconds = default_s if minutes is None else 60 * minutes
     interval_s = None if interval_ms is None else interval_ms / 1000
@@ -173,13 +173,22 @@ def chaos(
     return _run_and_report(selector, options, schedule, junit=junit, html=html, as_json=as_json)
 
 
-def _require_replaceable(path: Path, mark: str, option: str) -> None:
-    """Raise UsageError if a file exists, and does not begin as those of an earlier run do."""
-    if path.is_file():
-        with path.open(errors="replace") as file:
+def _require_replaceable(schedule: Path, history: Path) -> None:
+    """Raise UsageError if a run would replace a file that is not as an earlier run has written it."""
+    text = schedule.read_text(encoding="utf-8", errors="replace") if schedule.is_file() else ""
+    without_checksum = "".join(text.splitlines(keepends=True)[:-1])
+    if text and text != _with_checksum(without_checksum):
+        raise click.UsageError(f"{schedule} may have your edits; move it, or use another --save")
+    if history.is_file():
+        with history.open(errors="replace") as file:
             start = file.read(100)
-        if start and mark not in start:
-            raise click.UsageError(f"{path} is not from an earlier run, and would be replaced; choose another {option}")
+        if start and '"RunBegan"' not in start:
+            raise click.UsageError(f"{history} is no history of a run, and would be replaced; use another --history")
+
+
+def _with_checksum(schedule: str) -> str:
+    checksum = zlib.crc32(schedule.encode())
+    return f"{schedule}# `hvc chaos` does not replace this file once you have edited it. Checksum: {checksum:08x}\n"
 
 
 def _run_and_report(
@@ -281,7 +290,7 @@ def _save_schedule(path: Path, result: ChaosResult) -> None:
     from model.scenario.scenario import ScenarioError
 
     text = format_scenario(scenario_of(path.stem, result))
-    write_report(path, text)
+    write_report(path, _with_checksum(text + "\n"))
     try:
         parse(str(path), text)
     except ScenarioError as error:

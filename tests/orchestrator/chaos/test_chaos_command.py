@@ -365,6 +365,15 @@ def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
     assert Lab(Hvc(tmp_path), "KEPT").run("chaos", "--save=KEPT.toml").returncode == Exit.USAGE
 
 
+def test_schedule_is_replaced_only_until_it_is_edited(lab: Lab) -> None:
+    command = ("chaos", "--watch", "--workload=true", "--save=again.toml")
+    schedule = lab.hvc.folder / "again.toml"
+    assert [lab.run(*command).returncode for _ in range(2)] == [Exit.INCONCLUSIVE] * 2
+    for edited in (schedule.read_text() + "# mine\n", "# mine\n" + schedule.read_text()):
+        schedule.write_text(edited)
+        assert (lab.run(*command).returncode, schedule.read_text()) == (Exit.USAGE, edited)
+
+
 def test_ctrl_c_repairs_the_fault_and_gives_a_verdict(lab: Lab) -> None:
     command = [str(PROGRAM), "chaos", "--kind=freeze", "--seed=2", "--json"]
     with subprocess.Popen(
