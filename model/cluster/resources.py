@@ -97,6 +97,11 @@ class ResourceDefinition(Value):
         return any(key in ("command_line", "script_file") for key, _ in self.properties)
 
     @property
+    def is_application(self) -> bool:
+        """Whether its role is down without it, although no built-in client can show that."""
+        return self.runs_program or self.type == GENERIC_SERVICE
+
+    @property
     def can_collide(self) -> bool:
         """Whether two instances on one machine may need the same port, file or lock."""
         return self.runs_program or dict(self.properties).get("port", "0") != "0"

@@ -78,6 +78,10 @@ def _as_nested(record: Record, _: str) -> None:
     renamed("nested")(record, "guests")
 
 
+def _as_left(record: Record, _: str) -> None:
+    renamed("left_s")(record, "failed_s")
+
+
 def _into_processes(record: Record, field: str) -> None:
     if field in record:
         record.setdefault("processes", {})["lab" if field == "running" else field] = record.pop(field)
@@ -114,6 +118,7 @@ def _with_repair(record: Record, field: str) -> None:
 RENAMED: Final = (
     RenamedType(12, "AddGroup", "PutGroup"),
     RenamedType(12, "SetResource", "SetResourceDesired"),
+    RenamedType(30, "ProgramRestarted", "ProgramWasDown"),
 )
 STEPS: Final = (
     UpgradeStep(12, "DatabaseImage", "missing_switches", removed),  # see `node.core.database.upgrade`
@@ -137,6 +142,8 @@ STEPS: Final = (
     UpgradeStep(17, "Lab", "guests", _as_nested),
     UpgradeStep(17, "ProjectRecord", "guests", _as_nested),
     UpgradeStep(17, "ProjectRecord", "nested", _as_nested),
+    UpgradeStep(30, "ProgramWasDown", "failed_s", _as_left),
+    UpgradeStep(30, "ProgramWasDown", "left_s", _as_left),
 )
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 

@@ -98,9 +98,9 @@ class GroupClients(FollowedGroups):
             self._history.add(rec.GroupRemoved(gone.client))
             del self.groups[gone.role.key]
             del self._services[gone.role.key]
+        for role in self._without_client(snapshot, is_first=is_first):
+            self._add(role, self._service(snapshot, role))
         for role in snapshot.definition.groups:
-            if self._needs_client(snapshot, role, is_first=is_first):
-                self._add(role, self._service(snapshot, role))
             if role.key in self.groups:
                 self.groups[role.key].role = role
                 self._services[role.key].address = addresses.of(role.name)

@@ -21,7 +21,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from runs.recording.conditions import onset_s
 from runs.recording.schedule import FaultSchedule
-from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group, volume_faults
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_groups, volume_faults
 from runs.verdict import records as rec
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE
 from runtime.process.link_store import wall_clock_us
@@ -179,11 +179,7 @@ class FaultWatcher:
             yield from volume_faults(snapshot)
             runs = chain.from_iterable(reply.runs for reply in snapshot.replies.values())
             yield from self._recorder.broken_vms(cluster, (run.group for run in runs if run.broken))
-            for followed in cluster.clients.groups.values():
-                group = snapshot.group(followed.role.name)
-                condition = cluster.conditions.get(followed.client)
-                if group is not None and condition is not None and not condition.wanted:
-                    yield stopped_group(followed, group, self._recorder.timeline)
+            yield from stopped_groups(cluster, self._recorder.timeline)
 
     async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""

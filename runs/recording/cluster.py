@@ -9,7 +9,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.links.table import LinkRule
 from model.status.cluster_view import ClusterView
 from model.status.health import LabState
-from model.status.view import RunView
+from model.status.view import GroupView, RunView
 from runs.clock import Clock
 from runs.verdict import records as rec
 from runs.verdict.history import RunHistory
@@ -35,6 +35,10 @@ class RecordedCluster:
         self._history = history
         self._clock = clock
         self._recorded: tuple[bool, dict[str, str], str] | None = None
+
+    def view_of(self, name: str) -> GroupView | None:
+        """Return a group as it was at the latest poll."""
+        return None if self._view is None else self._view.group(name)
 
     def run_of(self, name: str) -> RunView | None:
         """Return the instance of a group that its owner reported at the latest poll."""

@@ -51,6 +51,11 @@ class FollowedGroup:
         services = (resource for resource in group.resources if resource.type == self.role.service)
         return next((resource.name for resource in services if resource.stopped), "")
 
+    def stopped_applications(self, group: GroupView | None) -> list[str]:
+        """Return the role's programs and generic services that an operator has taken offline."""
+        stopped = {resource.name for resource in (() if group is None else group.resources) if resource.stopped}
+        return [found.name for found in self.role.resources if found.is_application and found.name in stopped]
+
     def is_wanted(self, group: GroupView) -> bool:
         """Return False if an operator keeps the group from serving its client."""
         return group.desired_online and not (group.paused or self.is_disconnected or self.stopped_service(group))
@@ -61,6 +66,8 @@ class FollowedGroups:
 
     def __init__(self, choice: ClientChoice, guest_nodes: Collection[str]) -> None:
         self.groups: dict[str, FollowedGroup] = {}
+        self.have_started: set[str] = set()
+        """The names of the groups whose start was logged since the last poll, which may have missed it."""
         self._choice = choice
         self.guest_nodes = guest_nodes
 
@@ -85,10 +92,16 @@ class FollowedGroups:
             return role.name in self._choice.only
         return self._choice.guest_nodes or role.name not in self.guest_nodes
 
+    def _without_client(self, cluster: ClusterView, *, is_first: bool) -> list[Role]:
+        """Return the groups that need a client now."""
+        roles = [role for role in cluster.definition.groups if self._needs_client(cluster, role, is_first=is_first)]
+        self.have_started.clear()
+        return roles
+
     def _needs_client(self, cluster: ClusterView, role: Role, *, is_first: bool) -> bool:
         if role.key in self.groups or not self._may_have_client(role):
             return False
-        if self._choice.only is not None:
+        if self._choice.only is not None or role.name in self.have_started:
             return True
         group = cluster.group(role.name)
         if group is None or not group.desired_online or group.paused:

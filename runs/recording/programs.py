@@ -14,7 +14,7 @@ from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.formats.counts import count
 from model.status.view import RunView
 from runs.verdict.history import RunHistory
-from runs.verdict.records import CollisionSuspected, FactLogged, ProgramRestarted
+from runs.verdict.records import ClusterObserved, CollisionSuspected, FactLogged, ProgramWasDown
 from runs.verdict.timeline import RunTimeline
 
 from .cluster import RecordedCluster
@@ -32,7 +32,8 @@ class ProgramRecord:
     Attributes:
         started_s: When it last came online, or else when the run began.
         failed_s: When it last failed.
-        down_s: When it first failed after it was last online.
+        left_s: When it stopped being Online, for any reason, or None while it is not known to be down.
+        doubtful_since_s: From when on it may have been down before that.
         longest_life_s: The longest time for which it was online before a failure.
     """
 
@@ -40,7 +41,8 @@ class ProgramRecord:
     name: str
     started_s: float
     failed_s: float = -math.inf
-    down_s: float = -math.inf
+    left_s: float | None = None
+    doubtful_since_s: float = math.inf
     fencing_token: int = 0
     failures: int = 0
     longest_life_s: float = 0.0
@@ -53,11 +55,16 @@ class ProgramRecord:
         """Whether it has not been online since its last failure."""
         return self.failed_s >= self.started_s
 
+    def leave(self, at_s: float, doubtful_since_s: float = math.inf) -> None:
+        """Note that it is not Online, unless that is known."""
+        if self.left_s is None:
+            self.left_s = at_s
+            self.doubtful_since_s = min(doubtful_since_s, at_s)
+
     def fail(self, at_s: float) -> None:
         """Count a failure."""
         if not self.is_down:  # otherwise it has failed to start
             self.longest_life_s = max(self.longest_life_s, at_s - self.started_s)
-            self.down_s = at_s
         self.failures += 1
         self.failed_s = at_s
 
@@ -107,20 +114,46 @@ class ProgramRecords:
         fencing_token = int(about.get("fencing_token", 0))
         if fencing_token < program.fencing_token:  # a thawed host reports an instance that another has replaced
             return
+        has_other_instance = 0 < program.fencing_token < fencing_token
         program.fencing_token = fencing_token
-        if about.get("state") == ResourceState.ONLINE.name:
-            if resource.runs_program and program.is_down:
-                self._record_restart(program, cluster.check_interval_s(resource), logged.at_s)
+        state = ResourceState[about["state"]]
+        if state is ResourceState.ONLINE:
+            if resource.is_application:
+                self._record_outage(program, logged.at_s)
             program.started_s = logged.at_s
-        elif about.get("state") == ResourceState.FAILED.name:
+        elif state is ResourceState.FAILED:
+            checked_s = logged.at_s - cluster.check_interval_s(resource)
+            program.leave(logged.at_s, self._last_sign_of_life_s(program, checked_s))
             program.fail(logged.at_s)
             if self._shares_machine and resource.can_collide:
                 for host in self._timeline.clusters[cluster.number].frozen_owners(group.client):
                     self._history.add(CollisionSuspected(group.client, host, at_s=logged.at_s))
+        elif state is not ResourceState.ONLINE_PENDING or has_other_instance:  # a lost host logs nothing
+            program.leave(logged.at_s)
 
-    def _record_restart(self, program: ProgramRecord, check_interval_s: float, at_s: float) -> None:
-        checked_s = program.down_s - check_interval_s  # it may have failed just after this health check
+    def observe(self, cluster: RecordedCluster, seen: ClusterObserved) -> None:
+        """Note in which instance of its role each resource is first seen, so that a failover is no first start."""
+        for group in cluster.clients.groups.values():
+            for resource in group.role.resources if group.client in seen.groups else ():
+                program = self.of(group.client, resource.name)
+                program.fencing_token = program.fencing_token or seen.groups[group.client].fencing_token
+
+    def finish(self, cluster: RecordedCluster) -> None:
+        """Record the outages that have lasted until the end of the run."""
+        for group in cluster.clients.groups.values():
+            for resource in group.role.resources:
+                if resource.is_application:
+                    self._record_outage(self.of(group.client, resource.name), self._timeline.end_s)
+
+    def _last_sign_of_life_s(self, program: ProgramRecord, checked_s: float) -> float:
+        """Return when a program that has failed after its health check at `checked_s` was last known to work."""
         has_started_in_run = program.started_s > self._timeline.begin_s
         is_false_start = has_started_in_run and checked_s - program.started_s < MIN_TRIAL_S
-        since_s = program.started_s if is_false_start else max(checked_s, program.started_s)
-        self._history.add(ProgramRestarted(program.group, since_s, program.down_s, at_s=at_s))
+        return program.started_s if is_false_start else max(checked_s, program.started_s)
+
+    def _record_outage(self, program: ProgramRecord, end_s: float) -> None:
+        left_s, program.left_s = program.left_s, None
+        measured_from_s = self._timeline.started_s.get(program.group, self._timeline.begin_s)
+        if left_s is not None and max(left_s, measured_from_s) < end_s:
+            since_s = max(program.doubtful_since_s, measured_from_s)
+            self._history.add(ProgramWasDown(program.group, since_s, max(left_s, since_s), at_s=end_s))

@@ -146,7 +146,7 @@ class Recorder(ABC):
 
     def _record_start(self, clusters: Sequence[ClusterView], unix_time: float) -> None:
         self._programs = ProgramRecords(self.history, self.timeline, shares_machine=self.shares_machine)
-        self.history.listeners += [self.timeline.feed, self._follow_programs]
+        self.history.listeners += [self.timeline.feed, self._follow_groups]
         flaws: list[str] = []
         for cluster in clusters:
             flaws += quorum_flaws(cluster) if cluster.quorum else []
@@ -292,9 +292,16 @@ class Recorder(ABC):
         """Return the VM or role with this name, if it has a client."""
         return next(filter(None, (cluster.clients.named(name) for cluster in self.clusters)), None)
 
-    def _follow_programs(self, record: rec.HistoryRecord) -> None:
-        if isinstance(record, rec.FactLogged) and record.fact.kind == "RESOURCE_CHANGED":
-            self._programs.feed(self.clusters[record.cluster], record)
+    def _follow_groups(self, record: rec.HistoryRecord) -> None:
+        match record:
+            case rec.ClusterObserved():
+                self._programs.observe(self.clusters[record.cluster], record)
+            case rec.FactLogged() if record.fact.kind == "RESOURCE_CHANGED":
+                self._programs.feed(self.clusters[record.cluster], record)
+            case rec.FactLogged() if record.fact.kind == "VM_ONLINE" and record.at_s > self.timeline.begin_s:
+                self.clusters[record.cluster].clients.have_started.add(record.fact.about["group"])
+            case _:
+                pass
 
     # Waits
 
@@ -415,8 +422,9 @@ class Recorder(ABC):
             for group in cluster.clients.groups.values():
                 if chosen and group.role.name.lower() not in chosen:
                     continue
+                stopped = group.stopped_applications(cluster.view_of(group.role.name))
                 for resource in group.role.resources:
-                    if resource.runs_program and group.client in expected:
+                    if resource.runs_program and group.client in expected and resource.name not in stopped:
                         program = self._programs.of(group.client, resource.name)
                         programs[program] = cluster.run_of(group.role.name)
         return programs
@@ -459,13 +467,16 @@ class Recorder(ABC):
             gone = self.timeline.removed
             await self._read_back([client for client in self.timeline.clients if client not in gone])
             await self.catch_up()
+        for cluster in self.clusters:
+            self._programs.finish(cluster)
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()
         for program in self._expected_programs():
             if program.failures and not self.timeline.failing_programs:
                 self.note(program.describe_failures())
-        if self.timeline.restarts:
+        outages = itertools.chain.from_iterable(self.timeline.program_outages.values())
+        if any(outage.since_s < outage.left_s for outage in outages):
             self.note("a program that fails counts as down from its last health check, or its start if that was recent")
 
     def _note_changed_groups(self) -> None:
@@ -479,6 +490,8 @@ class Recorder(ABC):
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
                     state = "disconnected" if group.is_disconnected else "offline or paused"
                     self.note(f"{group.client} was left {state}, so it need not serve at the end{broken}")
+                if not is_stopped and (stopped := group.stopped_applications(cluster.view_of(group.role.name))):
+                    self.note(f"{group.client} was left without {listed(stopped)}, which an operator took offline")
                 if group.role.name != group.first_name:
                     self.note(f"{group.client} was renamed to {group.role.name}, and appears here by its earlier name")
 

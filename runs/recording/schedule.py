@@ -32,6 +32,8 @@ class FaultSchedule:
         self._groups: set[str] = set()
         for cluster in clusters:
             self._groups.update(group.name for group in cluster.groups)
+            for group in cluster.groups:
+                self._groups.update(resource.name for resource in group.resources)
             if cluster.file_witness is not None:  # a step brings it online like a group
                 self._groups.add(cluster.file_witness.resource_name)
         self._volumes = {volume.name for volume in clusters[0].volumes}

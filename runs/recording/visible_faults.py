@@ -19,6 +19,7 @@ from model.values import replace
 from runs.verdict.records import HostScope
 from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, RunTimeline
 
+from .cluster import RecordedCluster
 from .groups import FollowedGroup
 
 
@@ -98,17 +99,33 @@ def volume_faults(cluster: ClusterView, *, undersized: bool = False) -> Iterator
             yield VisibleFault(offline.category, text, FaultImpact.LASTING, offline, lun=volume.lun)
 
 
-def stopped_group(group: FollowedGroup, view: GroupView | None, timeline: RunTimeline) -> VisibleFault:
+def stopped_groups(cluster: RecordedCluster, timeline: RunTimeline) -> Iterator[VisibleFault]:
+    """Yield the faults of the groups that are kept from serving, and of the programs that are offline in others."""
+    for group in cluster.clients.groups.values():
+        view = cluster.view_of(group.role.name)
+        condition = cluster.conditions.get(group.client)
+        if view is None or condition is None:
+            continue
+        if not condition.wanted:
+            yield _stopped_group(group, view, timeline)
+            continue
+        for name in group.stopped_applications(view):
+            step = Submit(op.Offline(name, "resource"), retry=True)
+            # It has no impact on the role's built-in client, so it must not account for a gap of that.
+            yield VisibleFault(step.category, f"take {name!r} offline", FaultImpact.NONE, step, group.client)
+
+
+def _stopped_group(group: FollowedGroup, view: GroupView, timeline: RunTimeline) -> VisibleFault:
     """Return the fault for a group that is kept from serving. A renaming keeps its text."""
     client = group.client
     if timeline.is_left_offline(client):  # no operator has done that
         return VisibleFault(LEFT_OFFLINE, f"{client} stays offline", FaultImpact.LASTING, client=client)
     step: Action = Submit(op.Offline(group.role.name, "group"), retry=True)
     text = f"take {client} offline"
-    if view is not None and view.paused:
+    if view.paused:
         step = PauseGuests((group.role.name,))
         text = describe_action(PauseGuests((client,)))
-    elif view is not None and view.desired_online:
+    elif view.desired_online:
         if group.is_disconnected:
             return VisibleFault("disconnect", f"disconnect the adapter of {client}", FaultImpact.LASTING, client=client)
         if service := group.stopped_service(view):

@@ -390,7 +390,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
 
 def _doubtful_s(timeline: RunTimeline, client: str, gap: Gap) -> float:
     """Return how much shorter a downtime was if the role's programs have served whenever they were Online."""
-    if client not in timeline.restarts:
+    if client not in timeline.program_outages:
         return 0.0
     parts = timeline.downtimes_of(client, only_certain=True)
     return gap.seconds - max(gap.covered_s([part]) for part in parts)

@@ -388,15 +388,15 @@ class ProgramsChecked(_Record):
     group: str = ""
 
 
-class ProgramRestarted(_Record):
-    """A program of a client's role is Online again, after it was found to have failed at `failed_s`.
+class ProgramWasDown(_Record):
+    """A program of a client's role has not been Online from `left_s` until now, when it returns or the run ends.
 
-    It may have been down from `since_s` on: from its start, if it failed soon after that.
+    If it has failed, it may have been down from `since_s` on: from its start, if it failed soon after that.
     """
 
     client: str
     since_s: float
-    failed_s: float
+    left_s: float
 
 
 class CollisionSuspected(_Record):
@@ -522,7 +522,7 @@ HistoryRecord: TypeAlias = (
     | FaultEnded
     | RecoveryEnded
     | ProgramsChecked
-    | ProgramRestarted
+    | ProgramWasDown
     | CollisionSuspected
     | ClusterObserved
     | FactLogged

@@ -108,8 +108,8 @@ class RunTimeline:
         self.recoveries: list[rec.RecoveryEnded] = []
         self.program_check: rec.ProgramsChecked | None = None
         """The latest check of the roles' programs. The first that finds a problem is also the last."""
-        self.restarts: defaultdict[str, list[rec.ProgramRestarted]] = defaultdict(list)
-        """The restarts of the programs in each client's role."""
+        self.program_outages: defaultdict[str, list[rec.ProgramWasDown]] = defaultdict(list)
+        """When the programs in each client's role were down."""
         self.collisions: list[rec.CollisionSuspected] = []
         self.stalls: list[Gap] = []
         self.busy: list[Gap] = []
@@ -163,8 +163,8 @@ class RunTimeline:
                 self._recovery(record)
             case rec.ProgramsChecked():
                 self.program_check = record
-            case rec.ProgramRestarted():
-                self.restarts[record.client].append(record)
+            case rec.ProgramWasDown():
+                self.program_outages[record.client].append(record)
             case rec.CollisionSuspected():
                 self.collisions.append(record)
             case rec.MachineBusy():
@@ -385,18 +385,18 @@ class RunTimeline:
 
     def downtimes(self) -> list[tuple[str, Gap]]:
         """Return the `gaps`, extended by the periods in which the programs of a role did not keep running."""
-        found = [(client, gap) for client, gap in self.gaps() if client not in self.restarts]
-        for client in self.restarts:
+        found = [(client, gap) for client, gap in self.gaps() if client not in self.program_outages]
+        for client in self.program_outages:
             found += [(client, gap) for gap in self.downtimes_of(client)]
         return found
 
     def downtimes_of(self, client: str, *, only_certain: bool = False) -> list[Gap]:
         """Return the `downtimes` of one client. With `only_certain`, a program counts as up while it is Online."""
         gaps = self.clients[client].joined_gaps(self.fault_times_s())
-        if client not in self.restarts:
+        if client not in self.program_outages:
             return gaps
-        for restart in self.restarts[client]:
-            gaps.append(Gap(restart.failed_s if only_certain else restart.since_s, restart.at_s))
+        for outage in self.program_outages[client]:
+            gaps.append(Gap(outage.left_s if only_certain else outage.since_s, outage.at_s))
         return merge_gaps(gaps)
 
     def fault_times_s(self) -> list[float]:

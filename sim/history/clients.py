@@ -90,9 +90,8 @@ class RecordedClients(FollowedGroups, ClientListener):
 
     def start_new(self, cluster: ClusterView, *, is_first: bool) -> None:
         """Start a client for each group that needs one."""
-        for role in cluster.definition.groups:
-            if self._needs_client(cluster, role, is_first=is_first):
-                self._add(role)
+        for role in self._without_client(cluster, is_first=is_first):
+            self._add(role)
 
     def _add(self, role: Role) -> FollowedGroup:
         kind = rec.ClientKind.WRITER

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess
-from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_group, volume_faults
+from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_groups, volume_faults
 from runs.verdict.records import HOSTS
 from runs.verdict.timeline import RunTimeline
 from sim.checkers.lab_state import stopped_processes
@@ -29,11 +29,7 @@ def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized:
         if machine.alive and any(path.held for path in machine.links.values()):
             yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
     yield from volume_faults(cluster.state.cluster, undersized=undersized)
-    for followed in cluster.clients.groups.values():
-        condition = cluster.conditions.get(followed.client)
-        if condition is not None and not condition.wanted:
-            group = cluster.state.cluster.group(followed.role.name)
-            yield stopped_group(followed, group, timeline)
+    yield from stopped_groups(cluster, timeline)
 
 
 def seen_broken(cluster: RecordedWorld) -> Iterator[str]:

@@ -103,6 +103,19 @@ def test_watch_fails_with_the_report_if_a_vm_stays_down(lab: Lab) -> None:
 
 
 @pytest.mark.system
+def test_watch_measures_a_vm_whose_first_start_falls_between_two_polls(lab: Lab) -> None:
+    def start_twice() -> None:
+        lab.online("D1")
+        lab.offline("D1")
+        time.sleep(6)
+        lab.online("D1")
+
+    lab.offline("D1")
+    with pytest.raises(RunFailedError, match="D1 was down"), lab.watch(max_downtime=2):
+        start_twice()
+
+
+@pytest.mark.system
 def test_watch_that_ends_before_its_block_does_not_pass(lab: Lab) -> None:
     def wait_for_end(run_id: str) -> None:
         while lab.run_status(run_id).state != "ended":

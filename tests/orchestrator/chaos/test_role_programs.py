@@ -57,6 +57,11 @@ depends = "[Name]"
 name = "Name"
 type = "Network Name"
 """
+BESIDE_A_DATABASE = """
+[[group.resource]]
+name = "Orders"
+type = "Database"
+"""
 HANGING_SCRIPT = """
 import pathlib, time
 lock = pathlib.Path(__file__).with_name("lock")
@@ -216,3 +221,21 @@ def test_worker_that_holds_a_lock_ends_with_its_program_and_with_its_host(tmp_pa
     status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}")
     assert status == Exit.OK
     assert PROGRAMS_LAST in checks_with("passed", verdict)
+
+
+@pytest.mark.parametrize("service", ["", BESIDE_A_DATABASE], ids=["alone", "beside a database"])
+@pytest.mark.parametrize("ending", ["", f"; {PROGRAM} online Program"], ids=["left offline", "back online"])
+def test_program_that_an_operator_takes_offline_counts_as_downtime(tmp_path: Path, service: str, ending: str) -> None:
+    (tmp_path / "app.sh").write_text("exec sleep 600")
+    workload = f"--workload={PROGRAM} offline Program; sleep 10{ending}"
+    status, verdict = attack(tmp_path, APPLICATION + service, "--watch", "--max-downtime=3", workload)
+    failed = checks_with("failed", verdict)
+    assert (status, list(failed)) == (Exit.FAILED, [DOWNTIME])
+    assert "take 'Program' offline" in failed[DOWNTIME]
+    assert (PROGRAMS_LAST in checks_with("passed", verdict)) == bool(ending)
+
+
+def test_script_that_starts_after_the_roles_database_prolongs_a_failover(tmp_path: Path) -> None:
+    (tmp_path / "role.py").write_text("import time\ndef online(properties):\n    time.sleep(25)\n")
+    failed = failed_checks(tmp_path, SCRIPT + BESIDE_A_DATABASE, *WATCHED_CRASH, "--max-downtime=18")
+    assert list(failed) == [DOWNTIME]

@@ -202,7 +202,7 @@ def test_restarts_of_a_program_count_as_downtime(online_s: int, failed_s: int, p
     for _ in range(3):
         started_s = run.now_s
         run.serve(online_s + failed_s)
-        run.add(rec.ProgramRestarted("D1", since_s=started_s, failed_s=started_s + online_s))
+        run.add(rec.ProgramWasDown("D1", since_s=started_s, left_s=started_s + online_s))
     assert run.problems() == problems
 
 
