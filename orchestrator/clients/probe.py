@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -121,6 +122,11 @@ class Probe:
         """Return how many more writes a client may send, or 0 if that is not known yet."""
         budget = self._clients[name].budget
         return 0.0 if budget is None else budget.left
+
+    def room(self, name: str) -> float:
+        """Return how many values would fill a client's disk if nothing else wrote there, or infinity if unknown."""
+        budget = self._clients[name].budget
+        return math.inf if budget is None else budget.room
 
     def has_written_since(self, name: str, since_s: float) -> bool:
         """Return True if a write that was sent after this time is acknowledged, or the client can send none."""

@@ -18,13 +18,13 @@ class WriteBudget:
         """`room` is the number of values that would fill the disk."""
         self._began_s = now_s
         self._planned_s = planned_s
-        self._room = room
+        self.room = room
         self._left = (room - RESERVE) * share
         self._written_s = now_s
 
     def allows(self, now_s: float, *, urgent: bool) -> bool:
         """Return True if a write may be sent now. An `urgent` one is needed as evidence, and need not wait."""
-        if self._room <= RESERVE:
+        if self.room <= RESERVE:
             return False
         elapsed_s = now_s - self._began_s
         ahead_s = max(self._planned_s - elapsed_s, elapsed_s)
@@ -39,4 +39,4 @@ class WriteBudget:
         """Count an acknowledged write."""
         self._written_s = now_s
         self._left -= 1
-        self._room -= 1
+        self.room -= 1

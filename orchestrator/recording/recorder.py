@@ -25,7 +25,7 @@ from model.scenario.injection import GroupStop
 from model.values import replace
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
-from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
+from orchestrator.clients.write_budget import RESERVE, SHARED_DISK, TEMPORARY_DISK
 from orchestrator.disks.journals import stored_records
 from orchestrator.driver.local import Local
 from orchestrator.observe.observer import Observer
@@ -172,6 +172,11 @@ class RunRecorder(Recorder):
         """Return the hosts' built-in VMs whose disks can also take the writes of `StaleClients`."""
         groups = [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
         return [group.role.name for group in groups if self.probe.writes_left(group.client) > CLIENTS * LATE]
+
+    def nearly_full_vms(self) -> list[str]:
+        vms = [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
+        free = {vm.client: self.probe.room(vm.client) - self.timeline.count_starts(vm.role.name) for vm in vms}
+        return [client for client, records in free.items() if records <= RESERVE]
 
     def endpoints(self) -> Iterator[tuple[str, str]]:
         """Yield the `GroupClients.endpoints` of all clusters."""

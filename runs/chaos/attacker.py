@@ -216,7 +216,11 @@ class Attacker:
         return HOSTS
 
     async def lead_in(self) -> None:
-        """Let the clients be served for a while before the next fault."""
+        """Let the clients be served for a while before the next fault, and end the run if that could fill a disk."""
+        if nearly_full := self._recorder.nearly_full_vms():
+            text = f"too little disk space is left for {listed(nearly_full)}, since each start of a VM stores a record"
+            self._recorder.error(f"{text}; no further fault followed")
+            return
         if self._application is None:
             await self.pause(self.detection_s)
         else:
@@ -377,7 +381,8 @@ class Attacker:
     async def _until_moves_end(self, cluster: ChaosCluster, before: ClusterView | None = None) -> ClusterView:
         """Wait until no group moves or drains, and return the cluster then. Raises Failure at the limit.
 
-        A group that has left its owner in `before` must also have finished starting.
+        A group that has left its owner in `before` must also have finished starting. A run that is stopped waits too,
+        since the rest of the move would otherwise count as a slow recovery.
         """
         owners = {} if before is None else {group.name: group.owner for group in before.groups}
         began_s = self._clock.now_s()
@@ -388,12 +393,11 @@ class Attacker:
             starting = [group.name for group in arrived if group.state is GroupState.PENDING]
             moving = [group.name for group in view.groups if group.moving_to or group.name in starting]
             draining = [f"the VMs of {node.name}" for node in view.nodes if node.drain is DrainStatus.IN_PROGRESS]
-            is_cut_short = self._stop.is_set() and moving == starting  # the run's last wait for service follows
-            if (not moving or is_cut_short) and not draining:
+            if not moving and not draining:
                 return view
             names = listed(moving or draining)
             waited_s = self._clock.now_s() - began_s
-            if self._stop.is_set() or waited_s >= MAX_MOVE_S:
+            if waited_s >= MAX_MOVE_S:
                 raise Failure(Exit.TIMEOUT, f"the move of {names} had not ended after {waited_s:.0f} s of waiting")
             if self._clock.now_s() >= report_at_s:
                 self._recorder.say(f"  waiting for {names} to move")

@@ -135,6 +135,10 @@ class Recorder(ABC):
     def _has_written_since(self, client: str, since_s: float) -> bool:
         """Return True if a write that was sent after this time is acknowledged, or the client can send none."""
 
+    def nearly_full_vms(self) -> list[str]:
+        """Return the built-in VMs whose disks a few more starts would fill, if those disks outlast the run."""
+        return []
+
     def _waiting_for(self, goal: str) -> contextlib.AbstractContextManager[ShownWait]:
         """Tell the user about a wait that takes real time."""
         return contextlib.nullcontext(_UnseenWait())

@@ -340,6 +340,10 @@ class RunTimeline:
             return False
         return (self.clients[client].last_s or 0.0) <= own[-1].end_s
 
+    def count_starts(self, group: str) -> int:
+        """Return how often a group has come online, after a boot or a move."""
+        return len(self._starts.get(group, ()))
+
     def has_migrated(self, failover: OwedFailover) -> bool:
         """Return True if the group reached its new host by a planned move, as when the old one is shut down."""
         if (failover.client, failover.fencing_token) in self._planned_moves:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.request import urlopen
 from xml.etree import ElementTree
 
 import pytest
@@ -28,7 +30,7 @@ from runs.verdict.records import CommandsExecuted
 from runs.verdict.timeline import RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
-from tests.analysis.assess.designs import SHARE, design_text
+from tests.analysis.assess.designs import DISK, SHARE, design_text
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.repo.tree import ROOT
@@ -141,6 +143,23 @@ def test_client_does_not_fill_a_small_disk_and_earlier_commands_are_not_read(lab
     parts = [part for part in read_history(lab.hvc.folder / "chaos-2.jsonl") if isinstance(part, CommandsExecuted)]
     luns = {command.lun for part in parts for command in part.commands}
     assert (earlier > 0, 2 in luns, 9 in luns) == (True, False, True)
+
+
+def test_run_ends_before_the_starts_of_a_vm_fill_its_disk(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    text = design_text(["", ""], ['size = "128 KiB"'], 'timing = "lab"', DISK, "[san]\npaths = 2")
+    (tmp_path / "lab.toml").write_text(patient(text))
+    try:
+        assert hvc("up").returncode == Exit.OK
+        address = re.findall(r"127\.0\.0\.1:\d+", hvc("get", "group", "V1", "-o", "wide").stdout)[0]
+        for _ in range(150):  # of 168 records
+            urlopen(f"http://{address}/append", b"x", timeout=TIMEOUT_S).close()
+        done = hvc("chaos", "--minutes=3", "--kind=kill", "--seed=2", timeout=600)
+        afterwards = hvc("status", "--check")
+    finally:
+        hvc("down", "--purge")
+    assert (done.returncode, afterwards.returncode) == (Exit.INCONCLUSIVE, Exit.OK), done.stdout
+    assert "too little disk space is left for V1" in done.stdout
 
 
 def test_watch_records_link_faults_and_saves_them_as_steps(lab: Lab) -> None:
@@ -312,6 +331,24 @@ def test_migration_that_outlasts_its_request_has_not_failed(tmp_path: Path, kind
         hvc("down", "--purge")
     assert done.returncode == Exit.OK, done.stderr + done.stdout
     assert "waiting for Large to move" in done.stderr + done.stdout
+
+
+def test_ctrl_c_waits_for_a_vm_that_a_drain_is_saving(tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    vm = 'owner = "H1", memory_mb = 16384, priority = "low"'
+    text = design_text(["", ""], [vm], 'timing = "lab"', DISK, "[san]\npaths = 2", profile="ws2012")
+    (tmp_path / "lab.toml").write_text(patient(text))
+    command = [str(PROGRAM), "chaos", "--kind=drain", "--target=H1", "--max-recovery=10"]
+    try:
+        assert hvc("up").returncode == Exit.OK
+        with subprocess.Popen(command, cwd=tmp_path, env=hvc.environment, stderr=subprocess.PIPE, text=True) as process:
+            assert process.stderr is not None
+            next(line for line in process.stderr if "drain H1" in line)
+            process.send_signal(signal.SIGINT)
+            process.communicate(timeout=300)
+    finally:
+        hvc("down", "--purge")
+    assert process.returncode == 128 + signal.SIGINT
 
 
 def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> None:
