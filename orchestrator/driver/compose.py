@@ -241,27 +241,32 @@ class Compose:
             elif found is None:
                 members.append(LabMember(name, role, ProcessState.DEAD, NodeId(node)))
             else:
-                needed = _needed_networks(self.initial_definition, name, role)
+                needed = () if found.is_new else _needed_networks(self.initial_definition, name, role)
                 missing = tuple(network for network in needed if network not in found.networks)
                 member = LabMember(name, role, found.state, NodeId(node), disconnected=missing)
                 is_out_of_reach = found.address() is not None and found.address(own) is None and not missing
                 members.append(replace(member, is_out_of_reach=is_out_of_reach))
         return tuple(members)
 
-    async def changed_at(self, name: str, state: str, network: str, *, after_us: int) -> int | None:
+    async def changed_at(
+        self, name: str, state: str, network: str, *, after_us: int, wait_s: float = 0.0
+    ) -> int | None:
         """Return when a process has just entered a state, as in `ContainerChange`, or None if the engine does not say.
 
-        Times are microseconds since 1970. `after_us` is the time of the previous change.
+        Times are microseconds since 1970. `after_us` is the time of the previous change. An event that comes after
+        the engine has listed the change is awaited for `wait_s` seconds. Some changes have no event.
         """
         full_name = network and f"{self.project}_{network}"
         since_us = max(after_us, wall_clock_us() - RECENT_US)
         with contextlib.suppress(Failure):  # the container was removed
             container = await self._container(name)
-            end_s = time.monotonic() + EVENT_DELAY_S
-            while time.monotonic() < end_s:
+            end_s = time.monotonic() + wait_s
+            while True:
                 changes = await self._engine.changes(container.id, since_us)
                 if at_us := _entered_us([change for change in changes if change.network == full_name], state):
                     return at_us
+                if time.monotonic() >= end_s:
+                    break
                 await asyncio.sleep(0.1)
         return None
 

@@ -67,6 +67,8 @@ class Container:
     networks: Mapping[str, str]
     ports: Sequence[tuple[int, str, int]] = ()
     """Each published port: its number in the container, and its IP address and number on the engine's machine."""
+    is_new: bool = False
+    """It has never started. Compose connects a new container to its networks one at a time, so some may be missing."""
 
     def address(self, caller: Container | None = None) -> str | None:
         """Return the container's IP address on a network that it is still connected to, and `caller` too."""
@@ -135,6 +137,7 @@ class Engine:
                     for port in container["Ports"] or ()
                     if "PublicPort" in port
                 ],
+                is_new=container["State"] == "created",
             )
             for container in listed
         ]

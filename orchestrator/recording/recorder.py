@@ -32,7 +32,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.why import explanation
 from orchestrator.waiting import RealClock, waiting_for
 from runs.clock import ShownWait
-from runs.recording.groups import guest_node_names
+from runs.recording.groups import FollowedGroup, guest_node_names
 from runs.recording.limits import REQUEST_S, STALL_S
 from runs.recording.recorder import POLL_S, TICK_S, Recorder, RecorderOptions
 from runs.verdict import records as rec
@@ -170,13 +170,18 @@ class RunRecorder(Recorder):
 
     def vms_with_room(self) -> list[str]:
         """Return the hosts' built-in VMs whose disks can also take the writes of `StaleClients`."""
-        groups = [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
-        return [group.role.name for group in groups if self.probe.writes_left(group.client) > CLIENTS * LATE]
+        return [vm.role.name for vm in self._followed_vms() if self.probe.writes_left(vm.client) > CLIENTS * LATE]
 
     def nearly_full_vms(self) -> list[str]:
-        vms = [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
-        free = {vm.client: self.probe.room(vm.client) - self.timeline.count_starts(vm.role.name) for vm in vms}
-        return [client for client, records in free.items() if records <= RESERVE]
+        found = []
+        for vm in self._followed_vms():
+            starts = sum(map(self.timeline.count_starts, {vm.first_name, vm.role.name}))
+            if self.probe.room(vm.client) - starts <= RESERVE:
+                found.append(vm.client)
+        return found
+
+    def _followed_vms(self) -> list[FollowedGroup]:
+        return [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]
 
     def endpoints(self) -> Iterator[tuple[str, str]]:
         """Yield the `GroupClients.endpoints` of all clusters."""

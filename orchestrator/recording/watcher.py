@@ -155,6 +155,7 @@ class FaultWatcher:
             return min(max(fault.since_us, after_us), seen_us)
         if fault.change is None or not isinstance(self._driver, Compose):
             return seen_us
+        # An event that is still to come would be later than `seen_us`, and other faults would be missed meanwhile.
         return min(await self._driver.changed_at(*fault.change, after_us=after_us) or seen_us, seen_us)
 
     def _end_replaced(self, new: VisibleFault, age_s: float) -> None:

@@ -128,6 +128,7 @@ async def run(
         if image is None and scenario.criteria is not None and scenario.criteria.commands:
             # A command that names the recorded lab must find this one, and not the original.
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hvcluster-replay-")))
+            stack.push_async_callback(_stop_labs, home)
             name = config.name
         lab = await stack.enter_async_context(_start_lab(scenario, config, home, name, progress, image))
         hosts = await stack.enter_async_context(Observer(lab.driver))
@@ -137,6 +138,13 @@ async def run(
             levels.append(ClusterUnderTest(lab.nested, await stack.enter_async_context(Observer(lab.nested)), progress))
         result = await _run_in(scenario, levels, progress, lab.variables, own_lab=True)
     return replace(result, seconds=loop.time() - began)
+
+
+async def _stop_labs(home: Path) -> None:
+    """Stop the labs that a replay's commands have started. Those are not tied to this process."""
+    for folder in await asyncio.to_thread(lambda: list(home.iterdir())):
+        if (directory := LabDir(folder)).is_lab:
+            await launcher.down(directory)
 
 
 async def run_in_running_lab(

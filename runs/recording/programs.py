@@ -51,7 +51,7 @@ class ProgramRecord:
         return f"{self.name!r} of {self.group}"
 
     @property
-    def is_down(self) -> bool:
+    def is_failed(self) -> bool:
         """Whether it has not been online since its last failure."""
         return self.failed_s >= self.started_s
 
@@ -63,14 +63,14 @@ class ProgramRecord:
 
     def fail(self, at_s: float) -> None:
         """Count a failure."""
-        if not self.is_down:  # otherwise it has failed to start
+        if not self.is_failed:  # otherwise it has failed to start
             self.longest_life_s = max(self.longest_life_s, at_s - self.started_s)
         self.failures += 1
         self.failed_s = at_s
 
     def is_failing(self, since_s: float) -> bool:
         """Return True if it has failed after this time, or has not been online since its last failure."""
-        return self.is_down or self.failed_s >= since_s
+        return self.is_failed or self.failed_s >= since_s
 
     def has_lasted(self, run: RunView) -> bool:
         """Return True if it has passed a health check long enough after its start, or was taken offline."""

@@ -92,6 +92,4 @@ def _create(path: Path | None) -> IO[bytes]:
     if path is None:
         return tempfile.TemporaryFile()
     path.parent.mkdir(parents=True, exist_ok=True)
-    if path.is_file():
-        path.unlink()  # a run that still writes to this name keeps its own file
-    return path.open("x+b")
+    return path.open("w+b")

@@ -48,12 +48,18 @@ class StopSignal:
         return 0
 
 
-def install() -> StopSignal:
-    """Handle SIGTERM and SIGINT on the running loop and return their `StopSignal`. Call from the main thread."""
+def install(*, hangup: bool = False) -> StopSignal:
+    """Handle SIGTERM and SIGINT on the running loop and return their `StopSignal`. Call from the main thread.
+
+    With `hangup`, closing the terminal also requests a stop, except under `nohup`.
+    """
     stop = StopSignal()
     loop = asyncio.get_running_loop()
     for number in HANDLED:
         loop.add_signal_handler(number, stop._signalled, number)
+    if hangup and signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        # This never counts as a second signal, because both the shell and the kernel send it.
+        loop.add_signal_handler(signal.SIGHUP, stop.request, "received SIGHUP")
     return stop
 
 

@@ -15,7 +15,7 @@ import pytest
 from playwright.async_api import async_playwright, expect
 
 from model.errors import Exit
-from orchestrator.driver.compose import docker, remove
+from orchestrator.driver.compose import Compose, docker, remove
 from tests.docker import engine
 from tests.frontends.console.conftest import QUIET, SOON_MS
 from tests.programs import CHROMIUM
@@ -193,6 +193,25 @@ async def test_watch_is_inconclusive_if_its_own_container_is_disconnected() -> N
         await docker("network", "connect", network, console)
         await docker("exec", console, "touch", "/tmp/end")
     assert "own clients were cut off (disconnect console from clients)" in " ".join((await watch).split())
+
+
+async def test_container_is_not_disconnected_before_its_first_start() -> None:
+    """Compose connects a new container to one network after another. The test holds it in such a state."""
+    await _owner_once_healthy()
+    driver, host, network = Compose(PROJECT), _container("hyperv-3"), f"{PROJECT}_storage"
+
+    async def lost_networks() -> tuple[str, ...]:
+        return next(member.disconnected for member in await driver.members() if member.name == "HyperV-3")
+
+    await asyncio.to_thread(engine.compose, PROJECT, "up", "--no-start", "--no-deps", "--force-recreate", "hyperv-3")
+    await docker("network", "disconnect", network, host)
+    try:
+        assert await lost_networks() == ()
+        await docker("start", host)
+        assert await lost_networks() == ("storage",)
+    finally:
+        await docker("network", "connect", "--alias", "hyperv-3", network, host)
+        await docker("start", host)
 
 
 @pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("pause", "unpause")])

@@ -6,7 +6,6 @@ import asyncio
 import json
 import secrets
 import shlex
-import zlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +26,8 @@ if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosOptions, ChaosResult
     from orchestrator.driver.driver import Driver
     from runs.verdict.judge import RunVerdict
+
+    from .chaos_files import RunFiles
 
 MINUTES: Final = FiniteRange(min=0, max=120, min_open=True)
 _COLOURS: Final = {"passed": "green", "failed": "red", "inconclusive": "yellow", "not checked": "bright_black"}
@@ -154,6 +155,8 @@ def chaos(
     """
     from orchestrator.chaos.run import MAX_SECONDS, ChaosOptions
 
+    from .chaos_files import reserved_files
+
     criteria = Criteria(containers=selector.uses_compose, **demands)
     if criteria.watch and (kinds or targets or risky or hold_s or seed is not None):
         raise click.UsageError("--watch injects nothing, so it takes no --kind, --target, --risky, --hold or --seed")
@@ -163,38 +166,18 @@ def chaos(
         asyncio.run(_list_attacks(selector.driver(), as_json=as_json))
         return Exit.OK
     seed = secrets.randbelow(1_000_000) if seed is None else seed
-    schedule = save or ReportPath().convert(f"chaos-{'watch' if criteria.watch else seed}.toml", None, None)
-    history = history or ReportPath().convert(f"{str(schedule).removesuffix('.toml')}.jsonl", None, None)
-    _require_replaceable(schedule, history)
     default_s = MAX_SECONDS if criteria.watch and criteria.workload else None
     seconds = default_s if minutes is None else 60 * minutes
     interval_s = None if interval_ms is None else interval_ms / 1000
-    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, hold_s, interval_s, history)
-    return _run_and_report(selector, options, schedule, junit=junit, html=html, as_json=as_json)
-
-
-def _require_replaceable(schedule: Path, history: Path) -> None:
-    """Raise UsageError if a run would replace a file that is not as an earlier run has written it."""
-    text = schedule.read_text(encoding="utf-8", errors="replace") if schedule.is_file() else ""
-    without_checksum = "".join(text.splitlines(keepends=True)[:-1])
-    if text and text != _with_checksum(without_checksum):
-        raise click.UsageError(f"{schedule} may have your edits; move it, or use another --save")
-    if history.is_file():
-        with history.open(errors="replace") as file:
-            start = file.read(100)
-        if start and '"RunBegan"' not in start:
-            raise click.UsageError(f"{history} is no history of a run, and would be replaced; use another --history")
-
-
-def _with_checksum(schedule: str) -> str:
-    checksum = zlib.crc32(schedule.encode())
-    return f"{schedule}# `hvc chaos` does not replace this file once you have edited it. Checksum: {checksum:08x}\n"
+    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, hold_s, interval_s)
+    with reserved_files(f"chaos-{'watch' if criteria.watch else seed}.toml", save, history) as files:
+        return _run_and_report(selector, options, files, junit=junit, html=html, as_json=as_json)
 
 
 def _run_and_report(
     selector: LabSelector,
     options: ChaosOptions,
-    schedule: Path,
+    files: RunFiles,
     *,
     junit: Path | None,
     html: Path | None,
@@ -205,24 +188,26 @@ def _run_and_report(
     from runs.verdict.judge import EXIT_STATUSES
     from runs.verdict.report import junit_cases, verdict_document
 
-    assert options.history is not None, "the command always keeps it"
+    options = replace(options, history=files.history, lab_variables=selector.variables())
     with junit_report(junit, "hvc chaos") as cases:
-        result = asyncio.run(_run(selector.driver(), replace(options, lab_variables=selector.variables())))
+        result = asyncio.run(_run(selector.driver(), options))
         verdict = result.verdict
         cases += junit_cases(verdict)
+    # The files come first, because the terminal may be gone.
+    schedule = _save_schedule(files, result)
+    if html is not None:
+        write_report(html, render(verdict, read_history(files.history)))
     if as_json:
-        files = {"schedule": str(schedule), "history": str(options.history)}
+        paths = {"schedule": str(schedule), "history": str(files.history)}
         seed = None if options.criteria.watch else options.seed
-        click.echo(json.dumps({**verdict_document(verdict), "seed": seed, **files}, indent=2))
+        click.echo(json.dumps({**verdict_document(verdict), "seed": seed, **paths}, indent=2))
     else:
         _print_verdict(verdict)
     if html is not None:
-        write_report(html, render(verdict, read_history(options.history)))
         progress(f"report: {html}")
-    _save_schedule(schedule, result)
     trust = " --trust" if options.criteria.commands else ""
     running = f"--running{selector.options()}"
-    progress(f"history: {options.history}")
+    progress(f"history: {files.history}")
     needs_images = options.criteria.client or any(isinstance(step.action, GuestFault) for step in result.steps)
     if not result.steps:
         progress("no fault was recorded, so there is nothing to replay")
@@ -241,7 +226,7 @@ async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
 
     async def stop_on_signal() -> None:
         await run.began.wait()  # until then, Ctrl-C simply ends the command
-        await loop.install().event.wait()
+        await loop.install(hangup=True).event.wait()
         run.stop.set()
         progress("finishing with the repairs and the verdict; a second Ctrl-C exits at once and leaves any faults")
 
@@ -282,20 +267,21 @@ async def _list_attacks(driver: Driver, *, as_json: bool) -> None:
         click.echo(f"{row['kind']:<13} {row['description']}: {listed(targets, limit=8)}")
 
 
-def _save_schedule(path: Path, result: ChaosResult) -> None:
-    """Write the run as a scenario, and warn if scenarios cannot express it."""
+def _save_schedule(files: RunFiles, result: ChaosResult) -> Path:
+    """Write the run as a scenario, warn if scenarios cannot express it, and return the file."""
     from frontends.running_lab import scenario_of
     from model.lab.scenario_file import parse
     from model.lab.write_scenario import format_scenario
     from model.scenario.scenario import ScenarioError
 
-    text = format_scenario(scenario_of(path.stem, result))
-    write_report(path, _with_checksum(text + "\n"))
+    text = format_scenario(scenario_of(files.schedule.stem, result))
+    path = files.save_schedule(text + "\n")
     try:
         parse(str(path), text)
     except ScenarioError as error:
         if result.steps:
             progress(f"warning: the schedule needs an edit before it can be replayed: {path}:{error.problems[0]}")
+    return path
 
 
 def _print_verdict(verdict: RunVerdict) -> None:

@@ -200,7 +200,7 @@ def _play_all(
         return exit_status({case.outcome for case in cases})
 
     async def until_stopped() -> Exit | None:
-        return await loop.until_stopped(loop.install(), work(), "scenarios")
+        return await loop.until_stopped(loop.install(hangup=True), work(), "scenarios")
 
     with junit_report(junit, "hvc run") as cases:
         status = asyncio.run(until_stopped())

@@ -7,6 +7,7 @@ import math
 import os
 import re
 import shlex
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property
@@ -389,8 +390,12 @@ def _json_option_for(*keys: str) -> Callable[[F], F]:
 
 
 def progress(text: str) -> None:
-    """Print a progress message to standard error."""
-    click.echo(text, err=True)
+    """Print a progress message to standard error. The work continues if the terminal or the pipe's reader is gone."""
+    try:
+        click.echo(text, err=True)
+    except OSError:
+        with Path(os.devnull).open("w") as nowhere:  # Python would fail again when it flushes the stream at exit
+            os.dup2(nowhere.fileno(), sys.stderr.fileno())
 
 
 def _valid_project(_context: click.Context, _parameter: click.Parameter, name: str) -> str:

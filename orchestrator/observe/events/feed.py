@@ -18,7 +18,7 @@ from model.history.service_changes import CheckResults
 from model.history.settled_events import NOTICE_US
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from orchestrator.driver.compose import Compose
+from orchestrator.driver.compose import EVENT_DELAY_S, Compose
 from orchestrator.driver.driver import Address, LabMember
 from orchestrator.driver.project_record import switch_of
 from orchestrator.driver.state import ProcessState
@@ -170,7 +170,10 @@ class FactFeed:
         if process == "switch" and self._driver.hosts is not None:
             process = switch_of(self._driver.initial_definition.name)
         earlier_us = max(self._changed_us.get((process, key), self._began_us) for key in (network, ""))
-        at_us = await hosts.changed_at(process, fact.about["state"], network, after_us=earlier_us) or fact.wall_us
+        event_us = await hosts.changed_at(
+            process, fact.about["state"], network, after_us=earlier_us, wait_s=EVENT_DELAY_S
+        )
+        at_us = event_us or fact.wall_us
         ended_us = self._stream_ended_us.get(NodeId(fact.number("node")), 0)
         if fact.about["state"] == ProcessState.DEAD.value and NOTICE_US < at_us - ended_us < LISTING_US:
             at_us = ended_us  # without a signal from the engine, its first event is the late one of the exit

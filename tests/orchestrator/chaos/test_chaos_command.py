@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import signal
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from urllib.request import urlopen
 from xml.etree import ElementTree
 
@@ -30,6 +33,7 @@ from runs.verdict.records import CommandsExecuted
 from runs.verdict.timeline import RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
+from runtime.process.process_table import session
 from tests.analysis.assess.designs import DISK, SHARE, design_text
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
@@ -409,6 +413,55 @@ def test_schedule_is_replaced_only_until_it_is_edited(lab: Lab) -> None:
     for edited in (schedule.read_text() + "# mine\n", "# mine\n" + schedule.read_text()):
         schedule.write_text(edited)
         assert (lab.run(*command).returncode, schedule.read_text()) == (Exit.USAGE, edited)
+
+
+def test_schedule_that_is_edited_during_a_run_is_kept(lab: Lab) -> None:
+    done = lab.run("chaos", "--watch", "--json", "--workload=echo '# mine' >chaos-watch.toml")
+    assert (lab.hvc.folder / "chaos-watch.toml").read_text() == "# mine\n"
+    assert "Checksum" in (lab.hvc.folder / json.loads(done.stdout)["schedule"]).read_text()
+
+
+def test_two_watches_in_one_folder_keep_their_own_files(lab: Lab) -> None:
+    second = f'"{PROGRAM}" chaos --watch --workload=true'
+    workload = f"{second} --json >second.json; {second} --save chaos-watch.toml; echo $? >status"
+    first = json.loads(lab.run("chaos", "--watch", "--json", f"--workload={workload}").stdout)
+    assert int((lab.hvc.folder / "status").read_text()) == Exit.USAGE
+    for result, command in ((first, workload), (json.loads((lab.hvc.folder / "second.json").read_text()), "true")):
+        criteria = RunTimeline(read_history(lab.hvc.folder / result["history"])).began.criteria
+        assert criteria is not None
+        assert criteria.workload == command
+        assert tomllib.loads((lab.hvc.folder / result["schedule"]).read_text())["verdict"]["workload"] == command
+
+
+def test_run_that_cannot_begin_leaves_no_file(tmp_path: Path) -> None:
+    assert Hvc(tmp_path)("chaos", "--lab=ABSENT").returncode != Exit.OK
+    assert not list(tmp_path.glob("chaos-*"))
+
+
+def test_replay_stops_a_lab_that_its_workload_has_started_again(lab: Lab) -> None:
+    restart = f'"{PROGRAM}" down && "{PROGRAM}" up CHAOS.toml && "{PROGRAM}" status --json >restarted.json'
+    lab.run("chaos", "--watch", f"--workload=test ! -e replaying || {{ {restart}; }}")
+    (lab.hvc.folder / "replaying").touch()
+    lab.hvc("run", "--trust", "chaos-watch.toml")
+    pids = re.findall(r'"pid": ([1-9]\d*)', (lab.hvc.folder / "restarted.json").read_text())
+    assert pids
+    assert not [pid for pid in pids if session(int(pid))]
+
+
+def test_closing_the_terminal_repairs_the_fault_and_saves_the_schedule(lab: Lab) -> None:
+    before = lab.ok("get", "cluster", "--json")
+    terminal, device = os.openpty()
+    command = ["setsid", "--ctty", "--wait", str(PROGRAM), "chaos", "--kind=freeze", "--hold=600", "--seed=2"]
+    streams: dict[str, Any] = {"stdin": device, "stdout": device, "stderr": device}
+    with subprocess.Popen(command, cwd=lab.hvc.folder, env=lab.hvc.environment, **streams) as process:
+        os.close(device)
+        with os.fdopen(terminal) as screen:
+            next(line for line in screen if "freeze HyperV" in line)
+        process.wait(timeout=120)
+    assert 'do = "thaw"' in (lab.hvc.folder / "chaos-2.toml").read_text()
+    assert json.loads(lab.ok("status", "--check", "--json"))["attack"] is None
+    threshold = re.compile(r'"failover_threshold": .*')
+    assert threshold.findall(lab.ok("get", "cluster", "--json")) == threshold.findall(before) != []
 
 
 def test_ctrl_c_repairs_the_fault_and_gives_a_verdict(lab: Lab) -> None:
