@@ -205,8 +205,8 @@ def _of_failures(lab: Lab) -> Iterator[str]:
     if lab.witness_server:
         yield f"The witness share is on {lab.witness_server}, inside this cluster, so it fails together with its host."
     yield (
-        "A failure lasts, and no administrator steps in. A VM counts as down if the cluster would not try to start it "
-        f"within {HORIZON_US // US_PER_S // 60} minutes."
+        "A failure lasts, and no administrator steps in. A VM counts as down if the cluster would pause for more than "
+        f"{HORIZON_US // US_PER_S // 60} minutes before it tries to start it."
     )
     if manual := [vm.name for vm in lab.vms if vm.role.policy.priority is Priority.NO_AUTO_START]:
         yield (
@@ -239,6 +239,7 @@ def _of_times(lab: Lab) -> Iterator[str]:
     yield (
         f"Times use the settings of {lab.properties.profile} and of the lab file, without `time_scale`. A VM boots in "
         f"its `boot_delay_ms`, and migrates at {BYTES_PER_S >> 20} MiB/s unless its network has a speed. "
+        f"A host starts {count(lab.properties.concurrent_starts, 'VM')} at a time. "
         "The start of applications is not included."
     )
     yield (

@@ -1,18 +1,18 @@
 """Runs the leader's own database and planners, without Raft, heartbeats or SCSI.
 
 Every command commits at once. The hosts are replaced by timers: a VM is online after its boot delay, offline after the
-time to save it, and handed over after the time to copy its memory.
+time to save it, and handed over after the time to copy its memory. A host starts `concurrent_starts` VMs at a time.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Container, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 from model.cluster import hardware
 from model.cluster.definition import ClusterDefinition
@@ -119,6 +119,14 @@ class Loss:
     measured: Callable[[Group], Downtime | None]
 
 
+class _QueuedStart(NamedTuple):
+    """A group that waits for its turn on its host. The highest priority sorts first, and then the earliest arrival."""
+
+    rank: int
+    number: int
+    group: Group
+
+
 class Leader:
     """A leader and its hosts. It changes `database`, and records what happens to each group in `interruptions`.
 
@@ -152,6 +160,8 @@ class Leader:
         self._timers: list[tuple[int, int, Callable[[], object]]] = []
         self._numbers = count()
         self._stalled_until, self._pending_us = 0, timing.pending
+        self._starting: Counter[NodeId] = Counter()
+        self._queued: dict[NodeId, list[_QueuedStart]] = defaultdict(list)  # heaps
         self._without_disk: set[str] = set()
         self._given_up: set[str] = set()  # the groups that were left Failed; their retries are no progress
 
@@ -284,16 +294,36 @@ class Leader:
             if self._report(group, GroupState.FAILED, MISSING_DEVICE, problem):
                 record.since, record.start_failed = self.now, True
             return
+        queued = _QueuedStart(-definition.policy.priority, next(self._numbers), group)
+        heapq.heappush(self._queued[group.owner], queued)
+        self._start_next(group.owner)
+
+    def _start_next(self, host: NodeId) -> None:
+        """Boot the groups that wait on a host, as far as it has places for them."""
+        queue = self._queued[host]
+        while queue and self._starting[host] < self._properties.concurrent_starts:
+            group = heapq.heappop(queue).group
+            present = self.database.groups[group.name]
+            if present.runs and present.fencing_token == group.fencing_token:
+                self._boot(group)
+
+    def _boot(self, group: Group) -> None:
+        record, definition = self.interruptions[group.name], group.definition
+        queued_us = self.now - record.assigned_at
         us = 0 if group.resumes else saving_us(definition, 1.0) if record.saved else definition.vm.boot_delay_ms * 1000
         stall_us = 0 if group.resumes else max(0, self._stalled_until - self.now)
 
         def online() -> None:
             if self._report(group, GroupState.ONLINE):
+                record.phases["waiting"] += queued_us / US_PER_S
                 record.phases["reservation"] += stall_us / US_PER_S
                 record.phases["start"] += us / US_PER_S
                 record.restarted |= not (group.resumes or record.saved)
                 record.saved = False
+            self._starting[group.owner] -= 1
+            self._start_next(group.owner)
 
+        self._starting[group.owner] += 1
         self._after(stall_us + us, online)
 
     def _stop(self, group: Group) -> None:

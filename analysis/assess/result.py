@@ -134,7 +134,7 @@ class Downtime:
         resiliency: While the cluster waits for an isolated host to return (ResiliencyPeriod).
         stop: While the VM is saved or shut down for a planned move.
         decision: Until a new owner is committed or the VM has to wait. This includes any election and arbitration.
-        waiting: While the VM waits for storage, for a VM that must start first, or for a preempted VM to be saved.
+        waiting: While the VM waits for storage, for other VMs to start, or for a preempted VM to be saved.
         reservation: Until the new owner has fenced the disk.
         start: Until the VM has booted or resumed.
         storage: While the VM runs but its I/O is stalled.

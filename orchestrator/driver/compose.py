@@ -191,9 +191,10 @@ class Compose:
         return roles.get(name.lower(), ProcessRole.NODE)
 
     async def host_of(self, name: str) -> str | None:
-        """Return the IP address of a process's container, or None if it has none."""
+        """Return the IP address of a process's container, or None if it has none or does not exist."""
         known = await self._engine.containers(self.project)
-        return self._container_in(known, name).address(self._own_container(known))
+        found = known.get(service_of(name, self._role(name)))
+        return None if found is None else found.address(self._own_container(known))
 
     def _own_container(self, known: Mapping[str, Container]) -> Container | None:
         """Return the container of this process, if any. Docker has made the start of its id the host name."""
@@ -207,11 +208,8 @@ class Compose:
         return {} if found is None else published_addresses(found.ports)
 
     async def _container(self, name: str) -> Container:
-        return self._container_in(await self._engine.containers(self.project), name)
-
-    def _container_in(self, known: Mapping[str, Container], name: str) -> Container:
         service = service_of(name, self._role(name))
-        found = known.get(service)
+        found = (await self._engine.containers(self.project)).get(service)
         if found is None:
             raise Failure(Exit.NOT_FOUND, f"service {service!r} has no container", "run `docker compose up -d`")
         return found

@@ -13,7 +13,7 @@ import click
 
 from frontends.cli.terminal.options import TIME, FiniteRange, LabSelector, json_option, lab_options, progress
 from frontends.cli.terminal.output import table
-from frontends.cli.terminal.reports import ReportPath, junit_option, junit_report, write_report
+from frontends.cli.terminal.reports import MarkupPath, ReportPath, junit_option, junit_report, write_report
 from model.errors import Exit
 from model.formats.wording import format_seconds, listed
 from model.scenario.criteria import WATCH_DOWNTIME_S, Criteria
@@ -102,7 +102,7 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     help="Time between a client's requests. Default: 100; more if the lab has over five VMs.",
 )
 @junit_option
-@click.option("--html", type=ReportPath(), help="Write a page with each VM's latency and gaps.")
+@click.option("--html", type=MarkupPath(), help="Write a page with each VM's latency and gaps.")
 @click.option("--save", type=ReportPath(), help="Where to save the schedule. Default: chaos-SEED.toml.")
 @click.option("--history", type=ReportPath(), help="Where to record the run. Default: beside the schedule, as .jsonl.")
 @json_option

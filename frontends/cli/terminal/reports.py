@@ -30,7 +30,19 @@ class ReportPath(click.Path):
         return path
 
 
-junit_option = click.option("--junit", type=ReportPath(), help="Write the results as JUnit XML, for a CI server.")
+class MarkupPath(ReportPath):
+    """A report in XML or HTML. It replaces no file of another kind, such as a lab file."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = super().convert(value, param, ctx)
+        if path.is_file() and path.suffix.lower() not in (".xml", ".html", ".htm"):
+            with path.open("rb") as file:
+                if file.read(1) not in (b"", b"<"):
+                    self.fail(f"{path} is no report, and would be replaced; choose another name", param, ctx)
+        return path
+
+
+junit_option = click.option("--junit", type=MarkupPath(), help="Write the results as JUnit XML, for a CI server.")
 
 
 def write_report(path: Path, text: str) -> None:

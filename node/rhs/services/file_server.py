@@ -6,18 +6,15 @@ clients must set them again after a failover.
 
 from __future__ import annotations
 
+import contextlib
 import io
 import mimetypes
-import threading
 from collections.abc import Iterable
 from typing import Any, Final, cast
 
-import apsw
 from wsgidav.dav_error import (
-    HTTP_BAD_REQUEST,
     HTTP_CONFLICT,
     HTTP_FORBIDDEN,
-    HTTP_INSUFFICIENT_STORAGE,
     DAVError,
 )
 from wsgidav.dav_provider import DAVCollection, DAVNonCollection, DAVProvider
@@ -26,7 +23,7 @@ from wsgidav.wsgidav_app import WsgiDAVApp
 from model.cluster.resources import IF_EMPTY_HEADER, MODIFIED_HEADER
 
 from .file_tree import SCHEMA, FileTree, TreeEntry
-from .service import App, Environ, HttpService, StartResponse, reply
+from .service import App, Environ, HttpError, HttpService, StartResponse, body
 from .sqlite_on_lun import SqliteStore
 
 _MAX_TIME_DIGITS: Final = 11
@@ -40,28 +37,57 @@ class FileServer(HttpService):
     def app(self, store: SqliteStore) -> App:
         """Return a WebDAV class 2 application."""
         tree = FileTree(store)
-        settings = {
-            "provider_mapping": {"/": _Share(tree)},
-            "http_authenticator": {"domain_controller": None},
-            "simple_dc": {"user_mapping": {"*": True}},
-            "property_manager": True,
-            "lock_storage": True,
-            "verbose": 1,
-            "logging": {"enable": False},
-        }
-        return _one_at_a_time(cast("App", WsgiDAVApp(settings)), tree)
+        return transactional(webdav(tree), tree)
 
 
-def _one_at_a_time(app: App, tree: FileTree) -> App:
-    """Wrap `app` so that no request comes between the check of a condition, such as If-Match, and the change."""
-    lock = threading.Lock()
+def webdav(tree: FileTree) -> App:
+    """Return the WebDAV application for a tree. It must run inside `transactional`."""
+    settings = {
+        "provider_mapping": {"/": _Share(tree)},
+        "http_authenticator": {"domain_controller": None},
+        "simple_dc": {"user_mapping": {"*": True}},
+        "property_manager": True,
+        "lock_storage": True,
+        "verbose": 1,
+        "logging": {"enable": False},
+    }
+    app = cast("App", WsgiDAVApp(settings))
 
     def handle(environ: Environ, start: StartResponse) -> Iterable[bytes]:
-        environ["wsgi.input"] = io.BytesIO(environ["wsgi.input"].read())  # a slow client must not hold the lock
-        with lock:
-            if _fails_condition(tree, environ):
-                return reply(start, {"reason": "the item has changed"}, "412 Precondition Failed")
-            return list(app(environ, start))
+        if _fails_condition(tree, environ):
+            raise HttpError("412 Precondition Failed", "the item has changed")
+        return app(environ, start)
+
+    return handle
+
+
+class _Refused(Exception):
+    """Rolls back the transaction of a request that has failed."""
+
+
+def transactional(app: App, tree: FileTree) -> App:
+    """Wrap `app` so that each request is one transaction.
+
+    A request that fails then changes nothing, although wsgidav deletes a destination before it copies to it. And no
+    other request comes between the check of a condition, such as If-Match, and the change.
+    """
+
+    def handle(environ: Environ, start: StartResponse) -> Iterable[bytes]:
+        environ["wsgi.input"] = io.BytesIO(body(environ))  # a slow client must not hold up the others
+        status = ""
+        headers: list[tuple[str, str]] = []
+
+        def start_after_commit(given_status: str, given_headers: list[tuple[str, str]], *_: object) -> None:
+            nonlocal status, headers
+            status, headers = given_status, given_headers
+
+        with contextlib.suppress(_Refused), tree.transaction():
+            content = list(app(environ, start_after_commit))
+            if status.startswith(("4", "5")):
+                tree.raise_error()
+                raise _Refused
+        start(status, headers)
+        return content
 
     return handle
 
@@ -90,9 +116,9 @@ class _Share(DAVProvider):
         super().__init__()
         self._tree = tree
 
-    def get_resource_inst(self, path: str, environ: Environ) -> Any:
-        """Return the resource at `path`, or None."""
-        entry = self._tree.find(_clean(path))
+    def get_resource_inst(self, path: str | None, environ: Environ) -> Any:
+        """Return the resource at `path`, or None. wsgidav passes None for the parent of the root."""
+        entry = None if path is None else self._tree.find(_clean(path))
         return None if entry is None else _resource_for(self._tree, entry, environ)
 
 
@@ -182,7 +208,7 @@ class _File(_Movable, DAVNonCollection):
     def begin_write(self, *, content_type: str | None = None) -> _Upload:
         given = _header(self.environ, MODIFIED_HEADER)
         modified = int(given) if given.isdecimal() and len(given) <= _MAX_TIME_DIGITS else None
-        return _Upload(self.tree, self.entry.path, self.environ.get("CONTENT_LENGTH") or "", modified)
+        return _Upload(self.tree, self.entry.path, modified)
 
     def end_write(self, *, with_errors: bool) -> None:
         self.entry = self.tree.find(self.entry.path) or self.entry  # the response to a PUT has the new ETag
@@ -197,23 +223,17 @@ class _File(_Movable, DAVNonCollection):
 
 
 class _Upload:
-    """An atomic upload, stored on the LUN before the client gets a response."""
+    """Replaces a file with the body of a request."""
 
-    def __init__(self, tree: FileTree, path: str, size: str, modified: int | None) -> None:
-        """Start an upload. `size` is the Content-Length, or "" for chunked encoding."""
-        self._tree, self._path, self._size = tree, path, size
+    def __init__(self, tree: FileTree, path: str, modified: int | None) -> None:
+        self._tree = tree
+        self._path = path
         self._modified = modified
 
     def writelines(self, parts: Iterable[bytes]) -> None:
-        """Store the whole body. Check its length, because a broken connection can look like EOF."""
-        content = b"".join(parts)
-        if self._size and len(content) != int(self._size):
-            raise DAVError(HTTP_BAD_REQUEST, "the body is shorter than Content-Length")
-        try:
-            if not self._tree.write(self._path, content, self._modified):
-                raise DAVError(HTTP_CONFLICT)
-        except apsw.FullError:
-            raise DAVError(HTTP_INSUFFICIENT_STORAGE, "the disk is full") from None
+        """Store the whole body."""
+        if not self._tree.write(self._path, b"".join(parts), self._modified):
+            raise DAVError(HTTP_CONFLICT)
 
     def close(self) -> None:
         """Do nothing; `writelines` has already stored the file."""

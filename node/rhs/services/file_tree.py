@@ -7,10 +7,12 @@ may be empty.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from .sqlite_on_lun import SqliteStore
+from .sqlite_on_lun import Row, SqliteStore
 
 SCHEMA: Final = """
 create table if not exists entry (
@@ -35,14 +37,36 @@ class TreeEntry:
 
 
 class FileTree:
-    """A file tree. Each change is stored on the LUN before its method returns."""
+    """A file tree. Use it only inside `transaction`."""
 
     def __init__(self, store: SqliteStore) -> None:
         self._store = store
+        self._error: Exception | None = None
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Store all changes of a block, or none. An error of the store is raised even if the block has caught it."""
+        with self._store.transaction():
+            self._error = None
+            yield
+            self.raise_error()
+
+    def raise_error(self) -> None:
+        """Raise the error that the store has had in this transaction, if any."""
+        if self._error is not None:
+            raise self._error
+
+    def _execute(self, statement: str, values: Sequence[object]) -> list[Row]:
+        self.raise_error()  # SQLite may have rolled back, and would then commit this statement alone
+        try:
+            return self._store.execute(statement, values)
+        except Exception as error:
+            self._error = error
+            raise
 
     def find(self, path: str) -> TreeEntry | None:
         """Return the entry at `path`, or None."""
-        rows = self._store.execute(
+        rows = self._execute(
             "select path, content is null, coalesce(length(content), 0), created, modified, version from entry"
             " where path = ?",
             (path,),
@@ -51,41 +75,38 @@ class FileTree:
 
     def names(self, folder: str) -> list[str]:
         """Return the names in a folder, sorted."""
-        rows = self._store.execute("select path from entry where parent = ? order by path", (folder,))
+        rows = self._execute("select path from entry where parent = ? order by path", (folder,))
         return [path.rpartition("/")[2] for (path,) in rows]
 
     def read(self, path: str) -> bytes:
         """Return a file's content; empty if `path` is not a file."""
-        rows = self._store.execute("select content from entry where path = ?", (path,))
+        rows = self._execute("select content from entry where path = ?", (path,))
         return bytes(rows[0][0] or b"") if rows else b""
 
     def write(self, path: str, content: bytes, modified: float | None = None) -> bool:
         """Create or replace a file. Return False if the parent folder is missing or `path` is a folder."""
-        with self._store.transaction():
-            return self._fits(path, folder=False) and self._put(path, content, modified)
+        return self._fits(path, folder=False) and self._put(path, content, modified)
 
     def make_folder(self, path: str) -> bool:
         """Create a folder. Return False if `path` exists or the parent folder is missing."""
-        with self._store.transaction():
-            return self._fits(path, folder=True) and self._put(path, None)
+        return self._fits(path, folder=True) and self._put(path, None)
 
     def delete(self, path: str) -> None:
         """Delete a file, or a folder and its contents. The root folder itself is kept."""
         prefix = path.rstrip("/") + "/"
-        self._store.execute(
+        self._execute(
             "delete from entry where path <> '/' and (path = ? or substr(path, 1, ?) = ?)", (path, len(prefix), prefix)
         )
 
     def move(self, path: str, to: str) -> None:
         """Move a file, or a folder and its contents, replacing the destination."""
         prefix = path + "/"
-        with self._store.transaction():
-            self.delete(to)
-            self._store.execute(
-                "update entry set path = ? || substr(path, ?), parent = case path when ? then ?"
-                " else ? || substr(parent, ?) end where path = ? or substr(path, 1, ?) = ?",
-                (to, len(path) + 1, path, parent_of(to), to, len(path) + 1, path, len(prefix), prefix),
-            )
+        self.delete(to)
+        self._execute(
+            "update entry set path = ? || substr(path, ?), parent = case path when ? then ?"
+            " else ? || substr(parent, ?) end where path = ? or substr(path, 1, ?) = ?",
+            (to, len(path) + 1, path, parent_of(to), to, len(path) + 1, path, len(prefix), prefix),
+        )
 
     def _fits(self, path: str, *, folder: bool) -> bool:
         parent, existing = self.find(parent_of(path)), self.find(path)
@@ -93,7 +114,7 @@ class FileTree:
 
     def _put(self, path: str, content: bytes | None, modified: float | None = None) -> bool:
         now = time.time()
-        self._store.execute(
+        self._execute(
             "insert into entry values (?, ?, ?, ?, ?, 1) on conflict (path) do update set"
             " content = excluded.content, modified = excluded.modified, version = version + 1",
             (path, parent_of(path), content, now, now if modified is None else modified),

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 
 import apsw
 from cheroot import wsgi
+from cheroot.errors import MaxSizeExceeded
 
 from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MAX_REQUEST_BYTES, MISDIRECTED, SERVICE_MAGIC
 from node.rhs.lun import DiskGone, LunDevice
@@ -162,9 +163,19 @@ def _check_disk(environ: Environ, start: StartResponse, lun: LunDevice, store: S
 
 def body(environ: Environ) -> bytes:
     """Return the request body. Raises HttpError if it is too large or truncated."""
+    too_large = HttpError("413 Content Too Large", f"the body must not exceed {MAX_REQUEST_BYTES} bytes")
+    if environ.get("wsgi.input_terminated"):  # it is chunked, and has no Content-Length
+        try:
+            return bytes(environ["wsgi.input"].read())
+        except ValueError:
+            raise HttpError("400 Bad Request", "the chunked body is incomplete") from None
+        except (TimeoutError, ConnectionError):
+            raise
+        except (MaxSizeExceeded, OSError):  # cheroot raises either at its limit
+            raise too_large from None
     size = environ.get("CONTENT_LENGTH") or "0"
     if not size.isdecimal() or int(size) > MAX_REQUEST_BYTES:
-        raise HttpError("413 Content Too Large", f"the body must not exceed {MAX_REQUEST_BYTES} bytes")
+        raise too_large
     data = environ["wsgi.input"].read(int(size)) if int(size) else b""
     if len(data) < int(size):
         raise HttpError("400 Bad Request", "the body is shorter than Content-Length")

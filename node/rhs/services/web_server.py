@@ -4,7 +4,7 @@
     PUT /path         store a file, creating parent folders; 201 or 204 once it is on the LUN
     DELETE /path      delete a file or folder
 
-The content type is derived from the file name.
+The content type is derived from the file name. Changes follow the rules of the File Server, such as for If-Match.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from collections.abc import Iterable
 from email.utils import formatdate
 from typing import Final
 
+from .file_server import transactional, webdav
 from .file_tree import SCHEMA, FileTree
-from .service import App, Environ, HttpError, HttpService, StartResponse, body, send
+from .service import App, Environ, HttpError, HttpService, StartResponse, send
 from .sqlite_on_lun import SqliteStore
 
 INDEX: Final = "index.html"
 MAX_PATH: Final = 1_024
-TEXT: Final = "text/plain; charset=utf-8"
 
 
 class WebServer(HttpService):
@@ -30,23 +30,21 @@ class WebServer(HttpService):
 
     def app(self, store: SqliteStore) -> App:
         tree = FileTree(store)
+        change = webdav(tree)
 
         def handle(environ: Environ, start: StartResponse) -> Iterable[bytes]:
             path = _path(environ)
-            match environ["REQUEST_METHOD"]:
-                case "GET" | "HEAD":
-                    return _get(tree, path, environ, start)
-                case "PUT":
-                    return _put(tree, path, body(environ), start)
-                case "DELETE" if path != "/" and tree.find(path) is not None:
-                    tree.delete(path)
-                    return send(start, b"", TEXT, "204 No Content")
-                case "DELETE":
-                    raise HttpError("404 Not Found", f"{path} does not exist")
-                case _:
-                    raise HttpError("405 Method Not Allowed", "use GET, HEAD, PUT or DELETE")
+            method = environ["REQUEST_METHOD"]
+            if method in ("GET", "HEAD"):
+                return _get(tree, path, environ, start)
+            if method not in ("PUT", "DELETE"):
+                raise HttpError("405 Method Not Allowed", "use GET, HEAD, PUT or DELETE")
+            if method == "PUT":
+                _make_parents(tree, path)
+            environ["PATH_INFO"] = path.encode().decode("latin-1")
+            return change(environ, start)
 
-        return handle
+        return transactional(handle, tree)
 
 
 def _path(environ: Environ) -> str:
@@ -76,11 +74,7 @@ def _get(tree: FileTree, path: str, environ: Environ, start: StartResponse) -> I
     return send(start, tree.read(found.path), kind, headers=headers)
 
 
-def _put(tree: FileTree, path: str, content: bytes, start: StartResponse) -> Iterable[bytes]:
-    new = tree.find(path) is None
+def _make_parents(tree: FileTree, path: str) -> None:
     parents = path.split("/")[1:-1]
     for depth in range(1, len(parents) + 1):
         tree.make_folder("/" + "/".join(parents[:depth]))  # no effect if it exists
-    if path == "/" or not tree.write(path, content):
-        raise HttpError("409 Conflict", f"{path} is a folder, or one of its parents is a file")
-    return send(start, b"", TEXT, "201 Created" if new else "204 No Content")

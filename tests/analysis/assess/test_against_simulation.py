@@ -102,6 +102,19 @@ def test_vm_on_another_host_pauses_until_its_volume_has_a_new_coordinator() -> N
     assert longest_downtimes(assessed) == pytest.approx(longest_downtimes(simulated), abs=1.5)
 
 
+@pytest.mark.parametrize(("places", "boot_s", "longest_s"), [(1, 400, 2000), (2, 60, 180), (32, 60, 60)])
+def test_vms_wait_for_their_turn_on_the_host_that_starts_them(places: int, boot_s: int, longest_s: int) -> None:
+    vm = f'owner = "H1", boot_delay_ms = {boot_s * 1000}'
+    lab = design(
+        ["", ""], [vm] * 4 + [f'{vm}, priority = "high"'], SHARE, f"[properties]\nconcurrent_starts = {places}"
+    )
+    (simulated,) = simulate(lab, [case("host H1")], start=with_assessed_coordinators(lab, StartState((), ""))).results
+    assessed = longest_downtimes(result_of(lab, "host H1"))
+    assert max(assessed.values()) == pytest.approx(longest_s, abs=20)
+    assert assessed["V5"] == pytest.approx(boot_s, abs=20)
+    assert sorted(assessed.values()) == pytest.approx(sorted(longest_downtimes(simulated).values()), abs=5)
+
+
 def test_lost_volume_is_assessed_without_simulating_its_hopeless_restarts(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the simulation, one VM of lower priority makes every attempt to restart the others matter."""
     monkeypatch.delattr(trial.Trial, "__init__")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from collections.abc import AsyncIterator
 from functools import partial
 from signal import SIGCONT, SIGSTOP
 from urllib.parse import urlsplit
@@ -209,6 +210,82 @@ async def test_file_server_moves_copies_and_deletes_recursively(owner: Owner) ->
             )
     finally:
         await in_thread(service.terminate)
+
+
+@contextlib.asynccontextmanager
+async def serving(owner: Owner, kind: str) -> AsyncIterator[ClientSession]:
+    """Yield a session with a new service."""
+    await blank(owner)
+    service = TYPES[kind]({"disk": owner.address})
+    assert isinstance(service, HttpService)
+    try:
+        await in_thread(service.online)
+        async with ClientSession(f"http://{service.serves}") as session:
+            yield session
+    finally:
+        await in_thread(service.terminate)
+
+
+async def chunks(*parts: bytes) -> AsyncIterator[bytes]:
+    for part in parts:
+        yield part
+
+
+@pytest.mark.parametrize("kind", ["File Server", "Web Server"])
+async def test_chunked_upload_is_stored_only_if_it_is_complete(owner: Owner, kind: str) -> None:
+    async with serving(owner, kind) as session:
+        async with session.put("/page", data=chunks(b"one ", b"two")) as response:
+            assert response.status == 201
+        reader, writer = await asyncio.open_connection(response.url.host, response.url.port)
+        writer.write(b"PUT /page HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nnew\r\n")
+        writer.write_eof()
+        assert b" 400 " in await reader.readline()
+        writer.close()
+        assert await fetch(session, "GET", "/page") == (200, b"one two")
+
+
+async def test_database_reads_a_chunked_statement(owner: Owner) -> None:
+    async with (
+        serving(owner, "Database") as session,
+        session.post("/", data=chunks(b'{"sql": ', b'"select 7"}')) as got,
+    ):
+        assert (await got.json())["rows"] == [[7]]
+
+
+@pytest.mark.parametrize("kind", ["File Server", "Web Server"])
+async def test_file_is_kept_if_a_condition_fails_or_the_upload_is_partial(owner: Owner, kind: str) -> None:
+    refused = [
+        ("PUT", {"Content-Range": "bytes 8-9/10"}, 400),
+        ("PUT", {"Content-Encoding": "gzip"}, 501),
+        ("PUT", {"If-None-Match": "*"}, 412),
+        ("PUT", {"If-Match": '"other"'}, 412),
+        ("PUT", {"If-Unmodified-Since": "Sat, 01 Jan 2000 00:00:00 GMT"}, 412),
+        ("DELETE", {"If-Match": '"other"'}, 412),
+    ]
+    async with serving(owner, kind) as session:
+        await fetch(session, "PUT", "/größe", b"0123456789")
+        assert (await fetch(session, "DELETE", "/"))[0] == 403
+        for method, headers, status in refused:
+            assert (await fetch(session, method, "/größe", b"xx" * (method == "PUT"), **headers))[0] == status, headers
+        async with session.get("/größe") as response:
+            assert await response.read() == b"0123456789"
+        assert (await fetch(session, "PUT", "/größe", b"new", **{"If-Match": response.headers["ETag"]}))[0] == 204
+        assert (await fetch(session, "DELETE", "/größe"))[0] == 204
+
+
+async def test_request_that_does_not_fit_on_the_disk_changes_nothing(owner: Owner) -> None:
+    content = bytes(1 << 18)
+    async with serving(owner, "File Server") as session:
+        await fetch(session, "PUT", "/kept", b"kept")
+        number = 0
+        while (status := (await fetch(session, "PUT", f"/{number}", content))[0]) == 201 and number < 1000:
+            number += 1
+        assert status == 507
+        assert (await fetch(session, "GET", f"/{number}"))[0] == 404
+        assert (await fetch(session, "COPY", "/0", Destination="/kept"))[0] == 507
+        assert await fetch(session, "GET", "/kept") == (200, b"kept")
+        assert (await fetch(session, "DELETE", "/0"))[0] == 204
+        assert (await fetch(session, "PUT", "/after", b"fits"))[0] == 201
 
 
 async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None:

@@ -402,8 +402,9 @@ def test_witness_share_stays_on_its_vm_after_a_rename_and_is_unknown_after_a_rem
     assert (removed.returncode, "no longer has" in removed.stdout) == (Exit.INCONCLUSIVE, True), removed.stdout
 
 
-def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
-    assert Lab(Hvc(tmp_path), "KEPT").run("chaos", "--save=KEPT.toml").returncode == Exit.USAGE
+@pytest.mark.parametrize("option", ["--save", "--history", "--junit", "--html"])
+def test_lab_file_is_not_replaced_by_a_result(tmp_path: Path, option: str) -> None:
+    assert Lab(Hvc(tmp_path), "KEPT").run("chaos", f"{option}=KEPT.toml").returncode == Exit.USAGE
 
 
 def test_schedule_is_replaced_only_until_it_is_edited(lab: Lab) -> None:
