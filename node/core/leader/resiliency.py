@@ -133,9 +133,16 @@ class Resiliency:
         return member.isolated or self._settings.now.resiliency_level >= ALWAYS or self._reachable_by_peer(member)
 
     def _reachable_by_peer(self, member: Member) -> bool:
-        """Return True if a reachable peer still receives the member's heartbeats, which means that it is alive."""
+        """Return True if a reachable peer still receives the member's heartbeats, which means that it is alive.
+
+        A peer also lists a dead member until it has missed that member itself, so only a later heartbeat counts.
+        """
+        last_known = 0
+        lost = self._beats.peers.get(member.id)
+        if lost is not None and lost.beat is not None and lost.incarnation == member.incarnation:
+            last_known = max(lost.beat.sequence, lost.relayed)
         return any(
-            heard.node == member.id and heard.incarnation == member.incarnation
+            heard.node == member.id and heard.incarnation == member.incarnation and heard.sequence > last_known
             for peer in self._beats.peers.values()
             if not peer.unreachable and peer.beat is not None
             for heard in peer.beat.hears
