@@ -155,6 +155,14 @@ def describe_effect(rule: LinkRule) -> str:
     return f"{describe_impairment(rule.impairment)} ({'each way' if rule.direction == 'both' else rule.direction})"
 
 
+def describe_idle_cuts(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
+    """Name the cut links of the members on which they may send nothing for a long time, or return ""."""
+    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS)
+    members = {node.id for node in cluster.nodes if not node.outside}
+    cuts = [rule for rule in rules if rule.impairment is None and rule.kind in idle and rule.node in members]
+    return describe_links(cluster, cuts) if cuts else ""
+
+
 def describe_links(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
     """Name the links of some rules, such as "HyperV-1 to array and HyperV-2 to bus:A"."""
     links: list[str] = []

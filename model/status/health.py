@@ -17,7 +17,7 @@ A lab is healthy when:
 - the catalog of every LUN can be used;
 - every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
-Paused and split guests are not healthy either, but a recovery does not wait for them; see `reported_problems`.
+Paused guests and cut links are not healthy either, but a recovery does not wait for them; see `reported_problems`.
 Evicted nodes, and groups that an operator took offline, are ignored. So are a witness that was taken offline
 and the VMs that await registration, which `redundancy.warnings` and `model.status.unregistered` name.
 Bare hosts are healthy if they could form a cluster.
@@ -80,6 +80,7 @@ class LabState:
     that failed a client's request, with the error. `nested_problems`: one for each unhealthy guest cluster.
     `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
     because the caller's own container has left their networks. `split_guests`: the VMs that are cut off from another.
+    `idle_cuts`: the names of the cut links that a node notices only once it needs them.
     """
 
     cluster: ClusterView
@@ -90,6 +91,7 @@ class LabState:
     disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
     out_of_reach: frozenset[str] = frozenset()
     split_guests: tuple[str, ...] = ()
+    idle_cuts: str = ""
 
 
 def verdict(lab: LabState) -> Health:
@@ -100,9 +102,9 @@ def verdict(lab: LabState) -> Health:
 
 
 def reported_problems(lab: LabState) -> list[HealthProblem]:
-    """Return the `problems`, and the guests that were paused or split on purpose.
+    """Return the `problems`, and the guests that were paused and the links that were cut on purpose.
 
-    Those serve no client or lack their peers, so the lab is not healthy. But no wait would end that.
+    Those serve no client, or would fail the next move, so the lab is not healthy. But no wait would end that.
     """
     found = problems(lab)
     for group in lab.cluster.groups:
@@ -110,6 +112,9 @@ def reported_problems(lab: LabState) -> list[HealthProblem]:
             found.append(_lasts(group.name, "paused", f"resume it with `hvc power {shlex.quote(group.name)} resume`"))
     if lab.split_guests:
         text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
+        found.append(HealthProblem("", text, needs_operator=True))
+    if lab.idle_cuts and not found:
+        text = f"the link from {lab.idle_cuts} is cut (end that with `hvc heal --all`)"
         found.append(HealthProblem("", text, needs_operator=True))
     return found
 

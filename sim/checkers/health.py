@@ -11,6 +11,7 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.links.table import LinkKind
 from model.status import health, served
+from model.values import replace
 from sim.world.vm import ClientCheck
 
 from .exemptions import Exemption
@@ -52,7 +53,7 @@ class HealthChecker:
         overdue = [name for name in names if self._is_overdue(name)]
         if not overdue:
             return
-        lab = lab_state(world, errors)
+        lab = replace(lab_state(world, errors), idle_cuts="")  # health must not need to know the cause
         is_healthy = health.verdict(lab) is health.Health.HEALTHY
         defined = {group.name for group in world.definition.groups}
         for name in overdue:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_MS
+from model.links.names import describe_idle_cuts
 from model.links.table import LinkKind
 from model.status import health, served
 from model.status.cluster_view import ClusterView
@@ -33,7 +34,9 @@ def _running(world: CheckedWorld) -> list[Machine]:
 
 def lab_state(world: CheckedWorld, client_errors: Mapping[str, str]) -> health.LabState:
     """Return the state of one simulated cluster, with the given result of a client check."""
-    return health.LabState(cluster_view(world), stopped_processes(world), world.array.alive, client_errors)
+    stopped = stopped_processes(world)
+    cuts = describe_idle_cuts(world.definition, world.link_table.rules)
+    return health.LabState(cluster_view(world), stopped, world.array.alive, client_errors, idle_cuts=cuts)
 
 
 def stopped_processes(world: CheckedWorld) -> dict[str, str]:

@@ -176,3 +176,13 @@ def test_split_guests_degrade_a_lab_that_has_no_other_problem() -> None:
     state = lab_state(running(Plan(nodes=3, vms=1), 1), {})
     assert health.verdict(state) is health.Health.HEALTHY
     assert health.verdict(replace(state, split_guests=("D1", "D2"))) is health.Health.DEGRADED
+
+
+@pytest.mark.parametrize("kind", [LinkKind.PEERS, LinkKind.NETWORK])
+def test_cut_link_degrades_a_lab_before_anything_needs_it(kind: LinkKind) -> None:
+    world = running(Plan(nodes=3, vms=1), 1)
+    idle = next(host for host in world.machines.values() if host is not leader(world) and not host.vms)
+    inject(world, CutLinks(idle.name, links=(kind.value,)), 15)
+    state = lab_state(world, {})
+    assert not health.problems(state)
+    assert health.verdict(state) is health.Health.DEGRADED

@@ -17,11 +17,14 @@ import click
 
 from frontends.cli import windows
 from frontends.cli.terminal.examples import FileOrExample
+from frontends.cli.terminal.generated_files import may_have_edits, with_checksum
+from frontends.cli.terminal.groups import CheckingCommand
 from frontends.cli.terminal.new_file import write_private
 from frontends.cli.terminal.options import LabSelector, json_option, lab_options, progress
 from frontends.cli.terminal.status_line import show
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.formats.wording import listed
 from model.values import replace
 
 from .lab_files import read_lab
@@ -39,12 +42,15 @@ LOG_PROGRESS_EVERY_S: Final = 15
 MAX_UNMET_NAMED: Final = 10
 
 
-@click.command()
+@click.command(cls=CheckingCommand)
 @click.argument("file", required=False, type=FileOrExample("labs"))
 @click.option("--depth", type=click.IntRange(1, 2), default=1, help="1: single failures; 2: also pairs of failures.")
 @click.option("--only", multiple=True, metavar="KIND[:NAME]", help="Assess only these failures (repeatable).")
 @click.option(
-    "--require", metavar="KINDS", help="Exit with status 1 unless the cluster survives these, such as hosts,sites."
+    "--require",
+    multiple=True,
+    metavar="KINDS",
+    help="Exit with status 1 unless the cluster survives these, such as hosts,sites; with 9 if it has none of a kind.",
 )
 @click.option(
     "--scenarios",
@@ -72,7 +78,7 @@ def assess(
     file: Path | None,
     depth: int,
     only: tuple[str, ...],
-    require: str | None,
+    require: tuple[str, ...],
     scenarios: Path | None,
     html: Path | None,
     rates_file: Path | None,
@@ -119,7 +125,7 @@ def assess(
     if html is not None and file is not None and html.resolve() == file.resolve():
         raise Failure(Exit.REFUSED, f"{html} is the lab file", "choose another name for --html")
     rates = _read_rates(rates_file, only)
-    required = [] if require is None else [requirements.kind_named(name) for name in require.split(",")]
+    required = [requirements.kind_named(name) for name in ",".join(require).split(",")] if require else []
     lab, start = (read_lab(file), None) if file is not None else _running_lab(selector)  # nothing is run
     if lab.bare:
         remedy = "start the lab, create its cluster with `hvc add cluster NAME`, and run `hvc assess` without a file"
@@ -245,13 +251,18 @@ def _write_scenarios(folder: Path, lab: Lab, assessment: Assessment, start: Star
 
     folder.mkdir(parents=True, exist_ok=True)
     taken: set[str] = set()
+    texts: dict[Path, str] = {}
     with _progress("simulating for scenarios: ") as report:
         simulated = simulate(lab, [result.case for result in assessment.results], start=start, progress=report)
     for number, result in enumerate(simulated.results, 1):
         scenario = scenario_of(lab, result, start)
         name = f"{scenario.name}-{number}" if scenario.name.lower() in taken else scenario.name
         taken.add(name.lower())
-        write_private(folder / f"{name}.toml", format_scenario(scenario))
+        texts[folder / f"{name}.toml"] = format_scenario(scenario)
+    if edited := [str(file) for file in texts if may_have_edits(file, "assess")]:
+        raise Failure(Exit.REFUSED, f"{listed(edited)} may have your edits", "use another folder for --scenarios")
+    for file, text in texts.items():
+        write_private(file, with_checksum(text + "\n", "assess"))
     progress(f"wrote {count(len(taken), 'scenario')} to {folder}")
 
 
@@ -261,8 +272,9 @@ def _check(lab: Lab, assessment: Assessment, required: list[FailureKind]) -> int
     from analysis.assess.requirements import unmet
 
     assessed = {result.case.first.kind for result in assessment.results}
-    for kind in (kind for kind in required if kind not in assessed):
-        progress(f"hvc: --require {kind}: no such failure was assessed")
+    absent = [kind for kind in dict.fromkeys(required) if kind not in assessed]
+    for kind in absent:
+        progress(f"hvc: --require {kind}: {assessment.cluster} has no such failure; add it to the lab, or leave it out")
     problems = [_problem(result) for result in unmet(assessment, required) if not is_accepted(lab, result.case)]
     if required and assessment.already_down:
         problems.insert(0, f"cannot start {count(len(assessment.already_down), 'VM')} even without a failure")
@@ -270,7 +282,9 @@ def _check(lab: Lab, assessment: Assessment, required: list[FailureKind]) -> int
         progress(f"hvc: {assessment.cluster} {problem}")
     if len(problems) > MAX_UNMET_NAMED:
         progress(f"hvc: and {len(problems) - MAX_UNMET_NAMED} more")
-    return Exit.FAILED if problems else Exit.OK
+    if problems:
+        return Exit.FAILED
+    return Exit.INCONCLUSIVE if absent else Exit.OK
 
 
 def _problem(result: CaseResult) -> str:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from frontends.cli.terminal.groups import CheckingCommand
 from frontends.cli.terminal.options import TIME, FiniteRange, LabSelector, json_option, lab_options, progress
 from frontends.cli.terminal.output import table
 from frontends.cli.terminal.reports import MarkupPath, ReportPath, junit_option, junit_report, write_report
@@ -37,7 +38,7 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     return tuple(name.strip() for name in ",".join(values).split(",") if name.strip())
 
 
-@click.command()
+@click.command(cls=CheckingCommand)
 @click.option(
     "--minutes",
     type=MINUTES,

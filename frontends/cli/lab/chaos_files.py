@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Final
 
 import click
 
+from frontends.cli.terminal.generated_files import may_have_edits, with_checksum
 from frontends.cli.terminal.options import progress
 from frontends.cli.terminal.reports import ReportPath, write_report
 
@@ -28,11 +28,11 @@ class RunFiles:
     def save_schedule(self, text: str) -> Path:
         """Write the schedule and return its path, which is a new one if the user has edited the file meanwhile."""
         path = self.schedule
-        if _may_have_edits(path):
+        if may_have_edits(path, "chaos"):
             path = next((other for other in _numbered(path) if not other.exists()), path)
             _require_replaceable_schedule(path)
             progress(f"{self.schedule} was edited during the run, so the schedule goes to {path}")
-        write_report(path, _with_checksum(text))
+        write_report(path, with_checksum(text, "chaos"))
         return path
 
 
@@ -88,7 +88,7 @@ def _remove_if_empty(path: Path) -> None:
 
 
 def _require_replaceable_schedule(path: Path) -> None:
-    if _may_have_edits(path):
+    if may_have_edits(path, "chaos"):
         raise click.UsageError(f"{path} may have your edits; move it, or use another --save")
 
 
@@ -99,14 +99,3 @@ def _require_replaceable_history(path: Path) -> None:
         start = file.read(100)
     if start and '"RunBegan"' not in start:
         raise click.UsageError(f"{path} is no history of a run, and would be replaced; use another --history")
-
-
-def _may_have_edits(schedule: Path) -> bool:
-    text = schedule.read_text(encoding="utf-8", errors="replace") if schedule.is_file() else ""
-    without_checksum = "".join(text.splitlines(keepends=True)[:-1])
-    return bool(text) and text != _with_checksum(without_checksum)
-
-
-def _with_checksum(schedule: str) -> str:
-    checksum = zlib.crc32(schedule.encode())
-    return f"{schedule}# `hvc chaos` does not replace this file once you have edited it. Checksum: {checksum:08x}\n"

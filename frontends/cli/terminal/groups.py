@@ -11,6 +11,19 @@ from frontends.cli.grammar import GUESSES, KINDS, VERBS, remedy_for_command
 from model.formats.suggestions import suggest
 
 
+class CheckingCommand(click.Command):
+    """A command whose options state checks. It refuses a repeated option, whose earlier value click would drop."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:
+            _, _, given = self.make_parser(ctx).parse_args(list(args))
+            for option in given:
+                has_one_value = isinstance(option, click.Option) and not (option.multiple or option.is_flag)
+                if has_one_value and given.count(option) > 1:
+                    raise click.UsageError(f"{option.opts[0]} can be given only once", ctx)
+        return super().parse_args(ctx, args)
+
+
 class SuggestingGroup(click.Group):
     """A group that lists subcommands in the order they were added, and suggests a name for an unknown one."""
 

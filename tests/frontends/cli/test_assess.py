@@ -39,6 +39,28 @@ def test_lab_file_gives_json_an_exit_status_and_scenarios(tmp_path: Path) -> Non
     assert "name a lab file" in hvc("assess").stderr
 
 
+def test_every_requirement_counts_and_needs_a_failure_of_its_kind(tmp_path: Path) -> None:
+    (tmp_path / "lab.toml").write_text(design_text([""] * 3, ['possible = ["H1"]'], SHARE))
+    hvc = Hvc(tmp_path)
+    command = ("assess", "lab.toml", "--no-advice")
+    assert hvc(*command, "--require=witness").returncode == Exit.OK
+    assert hvc(*command, "--require=hosts", "--require=witness").returncode == Exit.FAILED
+    assert hvc(*command, "--require=witness,sites").returncode == Exit.INCONCLUSIVE
+    assert hvc(*command, "--depth=2", "--depth=1").returncode == Exit.USAGE
+    assert hvc("chaos", "--verify=false", "--verify=true").returncode == Exit.USAGE
+
+
+def test_scenario_is_replaced_only_until_it_is_edited(tmp_path: Path) -> None:
+    (tmp_path / "lab.toml").write_text(design_text([""] * 3, [""], SHARE))
+    hvc = Hvc(tmp_path)
+    command = ("assess", "lab.toml", "--only=host:H1", "--scenarios=cases")
+    assert [hvc(*command).returncode for _ in range(2)] == [Exit.OK] * 2
+    scenario = tmp_path / "cases/host-H1.toml"
+    edited = scenario.read_text() + "# mine\n"
+    scenario.write_text(edited)
+    assert (hvc(*command).returncode, scenario.read_text()) == (Exit.REFUSED, edited)
+
+
 def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
     """A VM was moved, another is offline, and a host is paused. The lab file alone gives other results."""
     (tmp_path / "lab.toml").write_text(design_text(["", "", ""], ["", ""], 'timing = "lab"'))
