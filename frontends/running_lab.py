@@ -36,6 +36,7 @@ from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.storage import luns
+from orchestrator.recording.process_faults import links_on
 
 if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosResult
@@ -48,16 +49,24 @@ SERVICES: Final = (*(BUS + bus for bus in BUS_LETTERS), WITNESS, ARRAY)
 async def read_running_lab(observer: Observer) -> tuple[Lab, StartState]:
     """Query a running lab, and return its `running_lab`. Raises Failure if the lab has no leader."""
     snapshot = await observer.poll_all()
-    cuts: list[Fault] = []
-    for rule in snapshot.link_faults:
-        if rule.impairment is None and rule.node in snapshot.replies:
-            cuts += cuts_of(snapshot.definition, rule)
-    lab, start = running_lab(snapshot, cuts)
+    lab, start = running_lab(snapshot, list(_cuts(snapshot)))
     if (hosts := observer.driver.hosts) is not None:
         from analysis.assess.acceptance import for_guest_cluster
 
         lab = for_guest_cluster(lab, hosts.definition.accepted_failures)
     return lab, start
+
+
+def _cuts(snapshot: Snapshot) -> Iterator[Fault]:
+    """Yield the nodes' links that pass nothing, whether `hvc` or Docker has cut them."""
+    cluster = snapshot.definition
+    for rule in snapshot.link_faults:
+        if rule.is_cut and rule.node in snapshot.replies:
+            yield from cuts_of(cluster, replace(rule, impairment=None))
+    for member in snapshot.members:
+        for network in member.disconnected if member.node in snapshot.replies else ():
+            if links := links_on(cluster, network):
+                yield from CutLinks(member.name, links).parts(cluster)
 
 
 def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, StartState]:
@@ -109,7 +118,7 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
 
 def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
     """Return the lab with an assumption that names its degraded links, if it has any."""
-    degraded = [rule for rule in snapshot.link_faults if rule.impairment is not None]
+    degraded = [rule for rule in snapshot.link_faults if not rule.is_cut]
     if not degraded:
         return lab
     links = describe_links(snapshot.definition, degraded)
@@ -208,7 +217,8 @@ def lab_to_assess(definition: ClusterDefinition) -> Lab:
 def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Action]:
     assert snapshot.best is not None
     rows = [row for row in snapshot.best.nodes if not row.outside]
-    stopped = [member.name for member in snapshot.members if member.state is not ProcessState.RUNNING]
+    # A broker, the array and the witness server each need one Docker network, and are of no use without it.
+    stopped = [m.name for m in snapshot.members if m.state is not ProcessState.RUNNING or m.disconnected]
     yield from (Submit(op.Pause(row.name)) for row in rows if row.state is NodeState.PAUSED)
     yield from (Submit(op.FillVolume(name)) for name, space in snapshot.spaces().items() if space.full)
     for volume in snapshot.best.volumes:

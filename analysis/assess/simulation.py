@@ -57,7 +57,13 @@ class Simulator:
         """Return a run for each leader, tie-breaking vote and order of detection that may matter."""
         catalogue = catalogue_of_case(self._lab, self._catalogue, case)
         others = setups(self._cluster, catalogue, case, self._usual, self._voters) if vary_roles else ()
-        runs = [self._run(case, setup, ()) for setup in ((), *others)]
+        runs = [self._run(case, (), ())]
+        usual = runs[0].outcome.condition
+        for setup in others:
+            run = self._run(case, setup, ())
+            # A cut link can prevent a handover. Only the attempt would then differ, by leaving a host's database stale.
+            if replace(run.outcome.condition, setup=()) != usual:
+                runs.append(run)
         # The order of detection matters only where VMs fail over, so it is varied in the conditions that keep quorum.
         for outcome in [run.outcome for run in runs if run.outcome.quorum]:
             orders = detection_orders(self._cluster, catalogue, case, outcome.leader)

@@ -159,7 +159,7 @@ def describe_idle_cuts(cluster: ClusterDefinition, rules: Iterable[LinkRule]) ->
     """Name the cut links of the members on which they may send nothing for a long time, or return ""."""
     idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS)
     members = {node.id for node in cluster.nodes if not node.outside}
-    cuts = [rule for rule in rules if rule.impairment is None and rule.kind in idle and rule.node in members]
+    cuts = [rule for rule in rules if rule.is_cut and rule.kind in idle and rule.node in members]
     return describe_links(cluster, cuts) if cuts else ""
 
 

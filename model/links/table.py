@@ -104,6 +104,11 @@ class LinkRule(Value):
         if self.kind.ends_at_peer and not all(end.isdecimal() for end in self.ends):
             raise ValueError("a peer must be given by its id")
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether no message passes until the link is healed. That is also so if it loses every one."""
+        return self.impairment is None or (self.impairment.loss == 1 and not self.impairment.lasts_us)
+
     def hops(self) -> Iterator[Hop]:
         for end in self.ends:
             outward = Hop(self.kind, self.node, end)

@@ -41,7 +41,7 @@ def process_fault(cluster: ClusterDefinition, member: LabMember, kind: type[Proc
 
 def _disconnection(cluster: ClusterDefinition, member: LabMember, network: str) -> VisibleFault:
     text = f"disconnect {member.name} from {network}"
-    links = _links_on(cluster, network)
+    links = links_on(cluster, network)
     if member.role is not ProcessRole.NODE or not links:
         return VisibleFault("disconnect", text, process_fault(cluster, member, KillProcess).impact)
     cut = CutLinks(member.name, links)
@@ -56,10 +56,10 @@ def own_disconnection(service: str, network: str) -> VisibleFault:
     return VisibleFault(OWN_NETWORK, text, FaultImpact.LASTING, change=(service, "disconnected", network))
 
 
-def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...]:
+def links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...]:
     """Return the links that a node loses with a Docker network, if a step can cut them."""
     if docker_network == "storage":
-        return ("array",)
+        return ("array",) if cluster.file_witness is None else ("array", LinkKind.WITNESS.value)
     if docker_network == "clients":
         return (LinkKind.NETWORK.value,)
     networks = heartbeat_networks(cluster.cluster_networks)

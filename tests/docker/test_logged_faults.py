@@ -195,6 +195,25 @@ async def test_watch_is_inconclusive_if_its_own_container_is_disconnected() -> N
     assert "own clients were cut off (disconnect console from clients)" in " ".join((await watch).split())
 
 
+@pytest.mark.parametrize(("network", "failure"), [("clients", "hosts"), ("heartbeat-a", "network:Cluster Network B")])
+async def test_assessment_counts_the_networks_that_hosts_have_left(network: str, failure: str) -> None:
+    owner = (await _owner_once_healthy()).lower()
+    others = [service for service in ("hyperv-1", "hyperv-2", "hyperv-3") if service != owner]
+
+    async def is_survived() -> bool:
+        arguments = ("exec", _container("console"), "hvc", "assess", f"--only={failure}", "--json")
+        return all(row["survives"] for row in json.loads(await docker(*arguments))["failures"])
+
+    assert await is_survived()
+    for service in others:
+        await docker("network", "disconnect", f"{PROJECT}_{network}", _container(service))
+    try:
+        assert not await is_survived()
+    finally:
+        for service in others:
+            await docker("network", "connect", "--alias", service, f"{PROJECT}_{network}", _container(service))
+
+
 async def test_container_is_not_disconnected_before_its_first_start() -> None:
     """Compose connects a new container to one network after another. The test holds it in such a state."""
     await _owner_once_healthy()

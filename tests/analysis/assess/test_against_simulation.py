@@ -17,7 +17,9 @@ from analysis.assess.start_state import StartState
 from model import operations as op
 from model.lab.lab import Lab
 from model.lab.lab_file import parse
+from model.links.table import LinkKind
 from model.scenario.actions import Submit
+from model.scenario.faults import CutLinks
 from model.values import replace
 from sim.scenario.run import run
 from tests.analysis.assess.designs import DISK, SHARE, case, design, random_design, reasons, result_of
@@ -113,6 +115,12 @@ def test_vms_wait_for_their_turn_on_the_host_that_starts_them(places: int, boot_
     assert max(assessed.values()) == pytest.approx(longest_s, abs=20)
     assert assessed["V5"] == pytest.approx(boot_s, abs=20)
     assert sorted(assessed.values()) == pytest.approx(sorted(longest_downtimes(simulated).values()), abs=5)
+
+
+def test_leader_that_cannot_hand_over_is_replaced_after_its_death() -> None:
+    lab = design(["", ""], ['owner = "H1"'], SHARE)
+    start = StartState((), "H1", (CutLinks.of("H2", LinkKind.PEERS, "H1"),))
+    assert Assessor(lab, start).result(case("host H1")).survives
 
 
 def test_lost_volume_is_assessed_without_simulating_its_hopeless_restarts(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,6 +11,7 @@ from model.errors import Exit
 from tests.analysis.assess.designs import SHARE, design_text
 from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
@@ -59,6 +60,16 @@ def test_scenario_is_replaced_only_until_it_is_edited(tmp_path: Path) -> None:
     edited = scenario.read_text() + "# mine\n"
     scenario.write_text(edited)
     assert (hvc(*command).returncode, scenario.read_text()) == (Exit.REFUSED, edited)
+
+
+@pytest.mark.parametrize("link", ["network", "witness"])
+def test_link_that_loses_everything_counts_as_cut(tmp_path: Path, link: str) -> None:
+    with running(Lab(Hvc(tmp_path), "DESIGN", design_text(["", ""], ['owner = "H1"'], 'timing = "lab"', SHARE))) as lab:
+        command = ("assess", "--only=host:H1", "--require=hosts")
+        lab.ok(*command)
+        lab.ok("degrade", "H2", link, "--loss=100%")
+        assert lab.run("status", "--check").returncode == 1
+        assert lab.run(*command).returncode == Exit.FAILED
 
 
 def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
