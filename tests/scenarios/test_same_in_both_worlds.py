@@ -296,7 +296,7 @@ FILES = {
             { do = "resume_guests", vms = ["G2"] },
             { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
             { do = "freeze", target = "HyperV-1", wait_s = 1 },
-            { do = "thaw", target = "HyperV-1" },
+            { do = "thaw", target = "HyperV-1", expect = { within_s = 60, node = "G1", state = "UP" } },
             { expect = { within_s = 20, hold = true, node = "G2", state = "DOWN" } },
             { do = "thaw", target = "G2", expect = { within_s = 90, node = "G2", state = "UP" } },
         ]
