@@ -41,3 +41,16 @@ def test_empty_host_is_harmless_only_today(first_host: str, witness: str, failur
     moved = design([first_host, ""], ['owner = "H1"'], SHARE, witness)
     assert not result_of(moved, failure).survives
     assert assess(today, [case(failure)], with_scope=True).scope is PlacementScope.TODAY
+
+
+def test_vm_that_must_preempt_is_not_promised_a_host_while_an_unsuitable_one_has_room() -> None:
+    """H1 lacks V1's switch. If V2 has moved to H2, the leader tries V1 only on H1."""
+    hosts = ['memory_mb = 4096, missing_switches = ["LAN"]', "memory_mb = 4096", "memory_mb = 4096"]
+
+    def assessed(owner: str) -> Assessment:
+        first = 'owner = "H3", memory_mb = 4096, network = "LAN", priority = "high"'
+        second = f'owner = "{owner}", memory_mb = 4096, priority = "low"'
+        return assess(design(hosts, [first, second], SHARE), [case("host H3")], with_scope=True)
+
+    assert not assessed("H2").results[0].survives
+    assert assessed("H1").scope is PlacementScope.TODAY
