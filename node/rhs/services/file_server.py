@@ -66,9 +66,9 @@ class _Refused(Exception):
 
 
 def transactional(app: App, tree: FileTree) -> App:
-    """Wrap `app` so that each request is one transaction.
+    """Wrap `app` so that each request is one transaction, apart from the new files that a COPY adds.
 
-    A request that fails then changes nothing, although wsgidav deletes a destination before it copies to it. And no
+    A request that fails then loses nothing, although wsgidav deletes a destination before it copies to it. And no
     other request comes between the check of a condition, such as If-Match, and the change.
     """
 
@@ -220,6 +220,7 @@ class _File(_Movable, DAVNonCollection):
         assert not is_move, "files use move_recursive"
         if not self.tree.write(_clean(dest_path), self.tree.read(self.entry.path)):
             raise DAVError(HTTP_CONFLICT)
+        self.tree.commit_additions()  # the folder that is being copied may be larger than the log
 
 
 class _Upload:

@@ -42,14 +42,22 @@ class FileTree:
     def __init__(self, store: SqliteStore) -> None:
         self._store = store
         self._error: Exception | None = None
+        self._only_adds = True
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
         """Store all changes of a block, or none. An error of the store is raised even if the block has caught it."""
         with self._store.transaction():
             self._error = None
+            self._only_adds = True
             yield
             self.raise_error()
+
+    def commit_additions(self) -> None:
+        """Store the changes so far, unless one has deleted or replaced something. A transaction must fit in the log."""
+        if self._only_adds:
+            self._execute("commit", ())
+            self._execute("begin", ())
 
     def raise_error(self) -> None:
         """Raise the error that the store has had in this transaction, if any."""
@@ -85,6 +93,7 @@ class FileTree:
 
     def write(self, path: str, content: bytes, modified: float | None = None) -> bool:
         """Create or replace a file. Return False if the parent folder is missing or `path` is a folder."""
+        self._only_adds &= self.find(path) is None
         return self._fits(path, folder=False) and self._put(path, content, modified)
 
     def make_folder(self, path: str) -> bool:
@@ -93,6 +102,7 @@ class FileTree:
 
     def delete(self, path: str) -> None:
         """Delete a file, or a folder and its contents. The root folder itself is kept."""
+        self._only_adds = False
         prefix = path.rstrip("/") + "/"
         self._execute(
             "delete from entry where path <> '/' and (path = ? or substr(path, 1, ?) = ?)", (path, len(prefix), prefix)

@@ -17,6 +17,7 @@ from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 
 from model.cluster.resources import SERVICES
+from model.cluster.vocabulary import BLOCK_BYTES
 from node.array.disk_export import DiskExporter
 from node.rhs.hosting import TYPES
 from node.rhs.lun import DISK_TIMEOUT_S, DiskGone, LunDevice
@@ -286,6 +287,19 @@ async def test_request_that_does_not_fit_on_the_disk_changes_nothing(owner: Owne
         assert await fetch(session, "GET", "/kept") == (200, b"kept")
         assert (await fetch(session, "DELETE", "/0"))[0] == 204
         assert (await fetch(session, "PUT", "/after", b"fits"))[0] == 201
+
+
+async def test_folder_that_is_larger_than_the_log_can_be_copied(owner: Owner) -> None:
+    content = bytes(1 << 18)
+    async with serving(owner, "File Server") as session:
+        lun = await in_thread(lambda: LunDevice(owner.address))
+        files = lun.blocks * BLOCK_BYTES * 3 // 10 // len(content)  # the log has a quarter of the LUN
+        await in_thread(lun.close)
+        await fetch(session, "MKCOL", "/folder")
+        for number in range(files):
+            assert (await fetch(session, "PUT", f"/folder/{number}", content))[0] == 201
+        assert (await fetch(session, "COPY", "/folder", Destination="/copy"))[0] == 201
+        assert await fetch(session, "GET", f"/copy/{files - 1}") == (200, content)
 
 
 async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None:
