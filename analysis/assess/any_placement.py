@@ -10,11 +10,9 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
-from model.cluster.definition import Role
-from model.cluster.hardware import has_host_needs, processors_differ, start_problem
+from model.cluster.hardware import processors_differ
 from model.cluster.policy import Priority
 from model.lab.lab import Lab
-from node.core.placement.placement import may_preempt
 
 from .orders.moves import Moves
 from .orders.placement import HostLoss, Placement, with_known_hosts
@@ -28,21 +26,6 @@ MAX_STATES: Final = 400
 """The limit of one search of orders."""
 
 
-def _may_miss_preemption(vms: Sequence[Role], placement: Placement) -> bool:
-    """Return True if a VM may not get the memory that it could preempt.
-
-    The leader preempts only if no host has room, and a host on which the VM cannot start counts for that.
-    """
-    if not placement.nodes.room:
-        return False
-    hosts = placement.nodes.hosts.values()
-    for vm in filter(has_host_needs, vms):
-        has_unsuitable_host = any(vm.may_run_on(host.id) and start_problem(vm, host) for host in hosts)
-        if has_unsuitable_host and any(may_preempt(vm, other) for other in vms):
-            return True
-    return False
-
-
 class AnyPlacement:
     """Checks losses of hosts against every placement of the VMs that run in `today`."""
 
@@ -53,7 +36,7 @@ class AnyPlacement:
         self._placement = with_known_hosts(today, assumed=names)
         # Wherever such a VM goes, the loss of that host costs more than room elsewhere.
         never_restarted = any(vm.policy.priority is Priority.NO_AUTO_START for vm in movable)
-        self._host_matters = never_restarted or lab.witness_server in names or _may_miss_preemption(vms, today)
+        self._host_matters = never_restarted or lab.witness_server in names
         self._processors_differ = processors_differ(tuple(today.nodes.hosts.values()))
         moves = Moves(self._placement, ())
         kinds = {moves.kind_of(alike[0]) for alike in self._placement.floating}

@@ -476,7 +476,14 @@ class GroupPlanner:
     def _assign(
         self, group: Group, why: PlacementCause, cause: str, code: FactCode, *, leave: bool
     ) -> AssignGroup | None:
-        choice = self._plan.choose(group, why, leave=leave) or self._make_way(group, why, cause, leave=leave)
+        choice = self._plan.choose(group, why, leave=leave)
+        failed_on = self._candidates.failed_on.get(group.name, ())
+        if failed_on and (choice is None or choice.owner in failed_on):
+            # Free memory is of no use on a node on which the VM cannot start.
+            untried = [node for node in self._takers(group, leave=leave) if node not in failed_on]
+            if self._preempt_for(group, untried, cause):
+                return None
+        choice = choice or self._make_way(group, why, cause, leave=leave)
         if choice is None:
             return None
         awaited = self._plan.awaited(group, choice.owner)
@@ -490,14 +497,9 @@ class GroupPlanner:
     def _make_way(self, group: Group, why: PlacementCause, cause: str, *, leave: bool) -> Choice | None:
         """Handle a group that no node can take: preempt or move other groups, or record why it must wait."""
         definition, nodes = group.definition, self._candidates
-        allowed = eligible(definition, group.owner, nodes, leave, (Obstacle.MEMORY, *TO_START))
-        if allowed and supports_priorities(self._definition.properties.profile):
-            room = make_room(group, allowed, self._may_yield_to(group), nodes, {p.group for p in self._preempted})
-            if room is not None:
-                self._unplaced[group.name] = _awaits_memory(group, cause)
-                self._preempted.extend(room.preempted)
-                self._plan.reserve(group, room.node)
-                return None
+        allowed = self._takers(group, leave=leave)
+        if self._preempt_for(group, allowed, cause):
+            return None
         choice = self._plan.displace(group, why, leave=leave)
         if choice is not None:
             return choice
@@ -510,6 +512,23 @@ class GroupPlanner:
         elif not self._plan.cut_short:  # otherwise the next plan finds a node or explains why there is none
             self._unplaced[group.name] = self._why_unplaced(group, cause, allowed)
         return None
+
+    def _takers(self, group: Group, *, leave: bool) -> tuple[NodeId, ...]:
+        """Return the nodes that could try to start a group if they had the memory."""
+        return eligible(group.definition, group.owner, self._candidates, leave, (Obstacle.MEMORY, *TO_START))
+
+    def _preempt_for(self, group: Group, full: Sequence[NodeId], cause: str) -> bool:
+        """Make room for a group on one of the `full` nodes, and hold it. Return False if that is impossible."""
+        if not full or not supports_priorities(self._definition.properties.profile):
+            return False
+        leaving = {preemption.group for preemption in self._preempted}
+        room = make_room(group, full, self._may_yield_to(group), self._candidates, leaving)
+        if room is None:
+            return False
+        self._unplaced[group.name] = _awaits_memory(group, cause)
+        self._preempted.extend(room.preempted)
+        self._plan.reserve(group, room.node)
+        return True
 
     def _may_yield_to(self, group: Group) -> list[Group]:
         """Return the running groups that `group` may preempt, and those that are leaving their node anyway."""

@@ -89,6 +89,7 @@ class Arrangement:
         waiting group to preempt it again.
         """
         self._count(group.definition, node)
+        self._planned.add(group.name)
 
     def has_placed(self, group: Group) -> bool:
         """Return True if this plan has a node for a group, even if that node must be vacated first."""

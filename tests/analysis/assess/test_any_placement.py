@@ -12,6 +12,7 @@ from analysis.assess.engine import assess
 from analysis.assess.headline import scope_note
 from analysis.assess.html_report import format_html
 from analysis.assess.result import Assessment, PlacementScope
+from analysis.assess.simulation import simulate
 from analysis.assess.table import format_table
 from tests.analysis.assess.designs import SHARE, case, design, result_of
 
@@ -43,14 +44,14 @@ def test_empty_host_is_harmless_only_today(first_host: str, witness: str, failur
     assert assess(today, [case(failure)], with_scope=True).scope is PlacementScope.TODAY
 
 
-def test_vm_that_must_preempt_is_not_promised_a_host_while_an_unsuitable_one_has_room() -> None:
-    """H1 lacks V1's switch. If V2 has moved to H2, the leader tries V1 only on H1."""
-    hosts = ['memory_mb = 4096, missing_switches = ["LAN"]', "memory_mb = 4096", "memory_mb = 4096"]
-
-    def assessed(owner: str) -> Assessment:
-        first = 'owner = "H3", memory_mb = 4096, network = "LAN", priority = "high"'
-        second = f'owner = "{owner}", memory_mb = 4096, priority = "low"'
-        return assess(design(hosts, [first, second], SHARE), [case("host H3")], with_scope=True)
-
-    assert not assessed("H2").results[0].survives
-    assert assessed("H1").scope is PlacementScope.TODAY
+@pytest.mark.parametrize("unsuitable_hosts", [1, 2])
+def test_vm_preempts_although_hosts_on_which_it_cannot_start_have_room(unsuitable_hosts: int) -> None:
+    """The search of placements assumes this, so the leader must do it."""
+    hosts = ["memory_mb = 4096"] * 2 + ['memory_mb = 4096, missing_switches = ["LAN"]'] * unsuitable_hosts
+    first = 'owner = "H1", memory_mb = 4096, network = "LAN", priority = "high"'
+    second = 'owner = "H2", memory_mb = 4096, priority = "low"'
+    lab = design(hosts, [first, second], SHARE)
+    (result,) = simulate(lab, [case("host H1")]).results
+    assert result.survives
+    assert {vm.name: vm.host for vm in result.worst.vms}["V1"] == "H2"
+    assert assess(lab, [case("host H1")], with_scope=True).scope is PlacementScope.ANY
