@@ -36,6 +36,7 @@ RESOURCE_TYPES: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     **dict.fromkeys(SERVICES, ((), ("address", "port"))),
 }
 """The required and the optional properties of each resource type."""
+TEXT_PROPERTIES: Final = ("command_line", "current_directory", "script_file", "service_name")
 
 _DAY_MS: Final = 86_400_000
 _DEFAULT: Final = ResourcePolicy()
@@ -123,6 +124,8 @@ def _read_properties(table: Table, kind: str) -> tuple[tuple[str, str], ...]:
             table.error("properties", f"{kind} has no property {key!r}", f"valid properties: {valid}")
         elif kind != SCRIPT and key == "port" and not str(value).isdigit():
             table.error("properties", f"property {key} is not an integer", "use an integer")
+        elif key in TEXT_PROPERTIES and isinstance(value, bool):
+            table.error("properties", f"property {key} is not a string", f'write {key} = "{str(value).lower()}"')
         elif not isinstance(value, str | int) or len(str(value)) > MAX_VALUE:
             remedy = f"use an integer, or a string of at most {MAX_VALUE} characters"
             table.error("properties", f"invalid value for property {key}", remedy)

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import shutil
 import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
@@ -475,6 +476,7 @@ async def tied(
             raise
         if tie_fd >= 0:
             stack.callback(os.close, tie_fd)
+        cluster_id = driver.runtime.definition.id
         try:
             yield driver
         finally:
@@ -484,6 +486,9 @@ async def tied(
             finally:
                 await asyncio.wait([stopping])  # after an interrupt, the event loop would otherwise end first
             driver.reap()
+            if is_new and lab.witness_directory is not None and not directory.is_lab:
+                # No other cluster can ever have this id.
+                shutil.rmtree(lab.witness_directory / cluster_id, ignore_errors=True)
 
 
 def demo_directory(home: Path) -> LabDir:

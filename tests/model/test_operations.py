@@ -107,6 +107,7 @@ def test_documented_commands_are_valid_and_one_performs_the_example(
         ),
         ("set cluster ResiliencyLevel=AlwaysIsolate", op.SetCluster({"ResiliencyLevel": "AlwaysIsolate"})),
         ("set cluster DrainOnShutdown=False", op.SetCluster({"DrainOnShutdown": False})),
+        ("set resource Job command_line=false", op.SetResource("Job", {"command_line": "false"})),
         ("drain A --pause-only", op.Pause("A")),
         ("set quorum --disk-only new", op.SetQuorum("disk-only", "new")),
         ("set quorum --cloud-witness --account-name a", op.SetQuorum("cloud", name="a")),

@@ -21,6 +21,7 @@ from frontends.cli.terminal.options import (
     result_json_option,
 )
 from model import operations as op
+from model.formats.toml_resources import TEXT_PROPERTIES
 from model.operations.definition import ActionValue, Field, Ref, usage
 
 _COMPLETIONS: Final = {
@@ -161,6 +162,8 @@ def _setting(text: str) -> tuple[str, Any]:
     key, words = key.replace("-", "_"), [word.strip() for word in value.split(",")]
     if key in op.OWNER_LISTS and value != op.DEFAULT:
         return key, words
+    if key in TEXT_PROPERTIES and not value.startswith(("'", '"')):
+        return key, value  # `false` is a command, too
     try:
         return key, tomllib.loads(f"value = {value.lower() if value.lower() in ('true', 'false') else value}")["value"]
     except ValueError:

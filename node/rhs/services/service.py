@@ -22,7 +22,7 @@ from node.rhs.types import CannotRun
 from runtime.process import origin
 
 from .lun_files import ForeignData, LunFiles
-from .sqlite_on_lun import DISK_ERRORS, SqliteStore
+from .sqlite_on_lun import DISK_ERRORS, LogOverflow, SqliteStore
 
 THREADS: Final = 4
 BACKLOG: Final = 64
@@ -131,6 +131,8 @@ def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> Ap
             if environ["PATH_INFO"] == HEALTH_PATH:
                 return _check_disk(environ, start, lun, store)
             return app(environ, start)
+        except LogOverflow:
+            status, reason = "507 Insufficient Storage", "one request can change at most a quarter of the disk"
         except apsw.FullError:
             status, reason = "507 Insufficient Storage", "the disk is full"
         except HttpError as failure:

@@ -40,6 +40,10 @@ Row: TypeAlias = tuple[Any, ...]
 Authorizer: TypeAlias = Callable[[int, str | None, str | None, str | None, str | None], int]
 
 
+class LogOverflow(apsw.FullError):
+    """A transaction does not fit in the write-ahead log. Smaller ones still succeed."""
+
+
 class _File:
     """An open file for SQLite's VFS. Access is exclusive, so locking always succeeds."""
 
@@ -51,7 +55,7 @@ class _File:
 
     def xWrite(self, data: bytes, offset: int) -> None:
         if not self._file.write(offset, bytes(data)):
-            raise apsw.FullError("the LUN is full")
+            raise LogOverflow  # `max_page_count` keeps the database itself within its extent
 
     def xTruncate(self, size: int) -> None:
         self._file.truncate(size)
@@ -147,6 +151,8 @@ class SqliteStore:
             before = self._connection.total_changes()
             try:
                 yield
+            except LogOverflow:
+                raise
             except apsw.FullError:
                 self.full = True
                 raise

@@ -77,8 +77,11 @@ async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owne
 
     try:
         assert await after("create table t (x)") == (200, {})
-        assert await after("insert into t values (zeroblob(30000000))") == (507, {"Shop": "the disk is full"})
-        assert await after("select * from t") == (200, {"Shop": "the disk is full"})
+        assert await after("insert into t values (zeroblob(700000))") == (507, {}), "only this request is too large"
+        results = [await after("insert into t values (zeroblob(100000))") for _ in range(25)]
+        assert results[0] == (200, {})
+        assert results[-1] == (507, {"Shop": "the disk is full"})
+        assert await after("select count(*) from t") == (200, {"Shop": "the disk is full"})
         assert await after("insert into t values (1)") == (200, {})
     finally:
         await in_thread(service.terminate)
@@ -300,6 +303,10 @@ async def test_folder_that_is_larger_than_the_log_can_be_copied(owner: Owner) ->
             assert (await fetch(session, "PUT", f"/folder/{number}", content))[0] == 201
         assert (await fetch(session, "COPY", "/folder", Destination="/copy"))[0] == 201
         assert await fetch(session, "GET", f"/copy/{files - 1}") == (200, content)
+        await fetch(session, "PUT", "/copy/0", b"kept")
+        status, reason = await fetch(session, "COPY", "/folder", Destination="/copy")
+        assert (status, b"quarter" in reason) == (507, True), "a copy that replaces files is one transaction"
+        assert await fetch(session, "GET", "/copy/0") == (200, b"kept")
 
 
 async def test_database_request_is_exactly_one_transaction(owner: Owner) -> None:

@@ -27,6 +27,7 @@ from orchestrator.launch import launcher
 from runtime.process import ports
 from runtime.process.process_table import start_time
 from runtime.process.system import boot_id
+from tests.analysis.assess.designs import SHARE, design
 
 pytestmark = pytest.mark.system
 
@@ -54,6 +55,15 @@ def test_tied_lab_releases_processes_and_ports_when_owner_exits(tmp_path: Path, 
         assert time.monotonic() < end, f"still running: {still}"
         time.sleep(0.01)
     assert [port for port in taken if not ports.is_free(port)] == []
+
+
+async def test_purged_tied_lab_removes_only_its_own_folder_from_a_witness_directory(tmp_path: Path) -> None:
+    share = tmp_path / "share"
+    (share / "other").mkdir(parents=True)
+    lab = design(["", ""], [""], f'{SHARE}\ndirectory = "{share}"')
+    async with launcher.tied(lab, LabDir(tmp_path / "lab")) as driver:
+        assert (share / driver.runtime.definition.id).is_dir()
+    assert list(share.iterdir()) == [share / "other"]
 
 
 async def test_tied_lab_restarts_processes_with_and_without_its_fork_server(
