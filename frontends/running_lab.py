@@ -111,19 +111,21 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     without_vote = "" if is_disk_only else next(spare, "")
     links = (cut for cut in cuts if any(nodes[node].name == target_of(cut) for node in up))
     faults = (*_faults(snapshot, up), *links, *waiting)
-    lab = _assuming_healed_links(lab_to_assess(current), snapshot)
+    lab = _with_link_assumptions(lab_to_assess(current), snapshot)
     leader = snapshot.node_name(best.leader)
     return lab, StartState(tuple(requests), leader, faults, without_vote, running=frozenset(placed - offline))
 
 
-def _assuming_healed_links(lab: Lab, snapshot: Snapshot) -> Lab:
-    """Return the lab with an assumption that names its degraded links, if it has any."""
-    degraded = [rule for rule in snapshot.link_faults if not rule.is_cut]
-    if not degraded:
-        return lab
-    links = describe_links(snapshot.definition, degraded)
-    text = f"The delay, loss and other limits of degraded links are ignored: {links}."
-    return replace(lab, assumptions=(*lab.assumptions, Assumption(text)))
+def _with_link_assumptions(lab: Lab, snapshot: Snapshot) -> Lab:
+    """Return the lab with assumptions that name its cut and degraded links."""
+    texts = []
+    if cut := [rule for rule in snapshot.link_faults if rule.is_cut]:
+        links = describe_links(snapshot.definition, cut)
+        texts.append(f"These links stay cut, which a node may notice only at the cluster's next change: {links}.")
+    if degraded := [rule for rule in snapshot.link_faults if not rule.is_cut]:
+        links = describe_links(snapshot.definition, degraded)
+        texts.append(f"The delay, loss and other limits of degraded links are ignored: {links}.")
+    return replace(lab, assumptions=(*lab.assumptions, *map(Assumption, texts)))
 
 
 def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:

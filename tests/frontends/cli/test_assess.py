@@ -69,7 +69,9 @@ def test_link_that_loses_everything_counts_as_cut(tmp_path: Path, link: str) -> 
         lab.ok(*command)
         lab.ok("degrade", "H2", link, "--loss=100%")
         assert lab.run("status", "--check").returncode == 1
-        assert lab.run(*command).returncode == Exit.FAILED
+        assessed = lab.run(*command)
+        assert assessed.returncode == Exit.FAILED
+        assert f"H2 to {link}" in " ".join(assessed.stdout.split())
 
 
 def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
