@@ -21,6 +21,7 @@ from frontends.cli.terminal.generated_files import may_have_edits, with_checksum
 from frontends.cli.terminal.groups import CheckingCommand
 from frontends.cli.terminal.new_file import write_private
 from frontends.cli.terminal.options import LabSelector, json_option, lab_options, progress
+from frontends.cli.terminal.reports import MarkupPath, write_report
 from frontends.cli.terminal.status_line import show
 from model.errors import Exit, Failure
 from model.formats.counts import count
@@ -60,7 +61,7 @@ MAX_UNMET_NAMED: Final = 10
 )
 @click.option(
     "--html",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=MarkupPath(),
     metavar="FILE",
     help="Also write the report as an HTML file.",
 )
@@ -120,10 +121,6 @@ def assess(
     from analysis.assess.real_cluster import failed_parts
     from analysis.assess.trial import NoQuorum
 
-    if html is not None and not html.parent.is_dir():
-        raise Failure(Exit.NOT_FOUND, f"there is no directory {html.parent}", "create it, or choose another --html")
-    if html is not None and file is not None and html.resolve() == file.resolve():
-        raise Failure(Exit.REFUSED, f"{html} is the lab file", "choose another name for --html")
     rates = _read_rates(rates_file, only)
     required = [requirements.kind_named(name) for name in ",".join(require).split(",")] if require else []
     lab, start = (read_lab(file), None) if file is not None else _running_lab(selector)  # nothing is run
@@ -167,7 +164,7 @@ def assess(
         from analysis.assess.html_report import format_html
 
         page = format_html(assessment, advice, headroom, rates, accepted=acceptance.accepted_names(lab, assessment))
-        html.write_text(page, encoding="utf-8", newline="\n")
+        write_report(html, page)
         progress(f"wrote {html}")
     return _check(lab, assessment, required)
 

@@ -15,6 +15,7 @@ import click
 
 from frontends.cli import windows
 from frontends.cli.terminal.extras import require_extra
+from frontends.cli.terminal.reports import MarkupPath
 from model.errors import Exit, Failure
 from orchestrator import safe_output
 from runtime.process.python_child import safe_multiprocessing
@@ -177,7 +178,7 @@ def _write_html(file: Path, reports: Sequence[LogReport]) -> None:
 @click.option("--unknown", is_flag=True, help="List all warnings and errors that were not understood.")
 @click.option(
     "--html",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=MarkupPath(),
     help="Write a self-contained HTML report. Its charts need the plot extra.",
 )
 @click.option(

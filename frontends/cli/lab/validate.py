@@ -13,6 +13,7 @@ import click
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands
 from frontends.cli.terminal.options import LabSelector, lab_options
+from frontends.cli.terminal.reports import MarkupPath, write_report
 from model.errors import Exit, find
 from orchestrator.safe_output import echo, styled
 
@@ -30,7 +31,7 @@ def cluster() -> None:
 @cluster.command()
 @click.option("--include", multiple=True, metavar="TEST", help="Run only this category or test (repeatable).")
 @click.option("--ignore", multiple=True, metavar="TEST", help="Skip this category or test (repeatable).")
-@click.option("--report", type=click.Path(path_type=Path), metavar="FILE", help="Path of the HTML report.")
+@click.option("--report", type=MarkupPath(), metavar="FILE", help="Path of the HTML report.")
 @click.option("--list", "only_list", is_flag=True, help="List the tests without running them.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @lab_options
@@ -83,8 +84,7 @@ def _default_report_path(selector: LabSelector) -> Path | None:
 def _write(found: ValidationRun, path: Path) -> None:
     from orchestrator.validation.html_report import render
 
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(render(found), encoding="utf-8")
+    write_report(path, render(found))
     click.echo(f"report: {path}", err=True)
 
 

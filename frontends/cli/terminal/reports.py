@@ -38,7 +38,7 @@ class MarkupPath(ReportPath):
         if path.is_file() and path.suffix.lower() not in (".xml", ".html", ".htm"):
             with path.open("rb") as file:
                 if file.read(1) not in (b"", b"<"):
-                    self.fail(f"{path} is no report, and would be replaced; choose another name", param, ctx)
+                    self.fail(f"{path} is not a report, and would be overwritten; choose another name", param, ctx)
         return path
 
 
@@ -48,7 +48,7 @@ junit_option = click.option("--junit", type=MarkupPath(), help="Write the result
 def write_report(path: Path, text: str) -> None:
     """Write a file, creating its folder if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text, encoding="utf-8")
+    path.write_text(text, encoding="utf-8", newline="\n")
 
 
 @contextlib.contextmanager

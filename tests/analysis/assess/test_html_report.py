@@ -93,5 +93,5 @@ def test_command_puts_the_advice_in_the_table_the_json_and_the_page(
     assert "1. Add a cloud witness" in capsys.readouterr().out
     assert run(["assess", str(lab), "--no-advice"]) == Exit.OK
     assert "Set-ClusterQuorum" not in capsys.readouterr().out
-    assert run(["assess", str(lab), "--html", str(lab)]) == Exit.REFUSED
-    assert run(["assess", str(lab), "--html", str(tmp_path / "missing" / "report.html")]) == Exit.NOT_FOUND
+    assert run(["assess", str(lab), "--html", str(tmp_path / "new" / "report.html")]) == Exit.OK
+    assert (tmp_path / "new" / "report.html").exists()

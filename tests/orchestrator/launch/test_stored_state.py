@@ -403,7 +403,17 @@ def test_purge_without_a_name_removes_only_the_lab_of_this_directory(hvc: Hvc) -
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("command", ["explain lab.toml --html ./lab.toml", "compose definition lab.toml lab.toml"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "explain lab.toml --scenario ./lab.toml",
+        "explain lab.toml --html ./lab.toml",
+        "assess lab.toml --html lab.toml",
+        "assess --html lab.toml",
+        "cluster test --report lab.toml",
+        "compose definition lab.toml lab.toml",
+    ],
+)
 def test_an_output_never_overwrites_its_input(hvc: Hvc, command: str) -> None:
     done = hvc(*command.split())
     assert (done.returncode, "would be overwritten" in done.stderr) == (Exit.USAGE, True)
