@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 
 from model.errors import Exit, Failure, find
 
+from .headline import unavoidable
 from .result import Assessment, CaseResult, FailureCase, FailureKind, SingleFailure
 
 
@@ -61,11 +62,19 @@ def select(
     return [case for case in cases if wanted.issuperset(case.parts)]
 
 
-def unmet(assessment: Assessment, kinds: Collection[FailureKind]) -> list[CaseResult]:
-    """Return the cases that consist of these kinds, and whose verdict is not that the cluster survives."""
+def required_cases(assessment: Assessment, kinds: Collection[FailureKind]) -> list[CaseResult]:
+    """Return the cases that consist of these kinds, except for the loss of a VM network on every host.
+
+    No cluster survives that, so a lab with a VM network could not require its cluster networks otherwise.
+    """
     found = []
     for result in assessment.results:
-        is_required = all(part.kind in kinds for part in result.case.parts)
-        if is_required and not result.survives:
+        is_hopeless = result.cuts_vm_network and unavoidable(result)
+        if not is_hopeless and all(part.kind in kinds for part in result.case.parts):
             found.append(result)
     return found
+
+
+def unmet(assessment: Assessment, kinds: Collection[FailureKind]) -> list[CaseResult]:
+    """Return the `required_cases` whose verdict is not that the cluster survives."""
+    return [result for result in required_cases(assessment, kinds) if not result.survives]

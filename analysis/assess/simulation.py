@@ -5,13 +5,16 @@ It predicts what hvcluster itself does, for What if and for replay, and is the r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import pairwise
 
+from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.scenario.actions import Action
 from model.values import replace
 from sim.faults.run_seed import infrequent_gc
+from sim.world.interface import InvariantViolation
 
 from .assumptions import assumptions_of
 from .cases import catalogue_of, catalogue_of_case
@@ -19,12 +22,23 @@ from .conditions import detection_orders, setups, stages_of
 from .orders.placement import HostLoss, placement_of, restart_mb_of
 from .real_cluster import with_failed_parts
 from .result import Assessment, CaseResult, Condition, FailureCase, VmResult
+from .settling import Unsettled
 from .start_state import StartState
 from .trial import Transcript, Trial, drained_in
 from .verdicts import ConditionRun
 
 Progress = Callable[[int, int], None]
 """Receives the number of finished cases and the total. The total is 0 while the lab starts."""
+
+
+@contextmanager
+def _unless_broken(subject: str) -> Iterator[None]:
+    """Turn a fault of the simulation into a Failure, so that its exit status is not taken for a verdict."""
+    try:
+        yield
+    except (InvariantViolation, Unsettled) as error:
+        remedy = "this is a bug in hvcluster; please report it with the lab file"
+        raise Failure(Exit.INCONCLUSIVE, f"cannot assess {subject}: {error}", remedy) from error
 
 
 class Simulator:
@@ -36,7 +50,8 @@ class Simulator:
         self._plain_s = plain_s
         self._cluster = lab.definition("")
         self._catalogue = catalogue_of(lab)
-        booted = self._boot(())
+        with _unless_broken(lab.name):
+            booted = self._boot(())
         self._usual = booted.condition()
         self._voters = booted.hosts.voters()
         self.already_down = booted.already_down()
@@ -72,9 +87,10 @@ class Simulator:
 
     def _run(self, case: FailureCase, setup: tuple[Action, ...], detected: tuple[str, ...]) -> ConditionRun:
         catalogue = catalogue_of_case(self._lab, self._catalogue, case)
-        trial = self._boot(setup)
         stages = stages_of(self._cluster, catalogue, case, detected)
-        outcome = trial.run(stages, replace(trial.condition(), detected=detected, setup=setup))
+        with _unless_broken(str(case)):
+            trial = self._boot(setup)
+            outcome = trial.run(stages, replace(trial.condition(), detected=detected, setup=setup))
         names = drained_in(stages)
         drained = set()
         for node in self._cluster.nodes:

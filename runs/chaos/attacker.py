@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -183,9 +183,21 @@ class Attacker:
         self._recorder.end_fault(fault)
         await self.recover()
         if misplaced := await self._misplaced_groups():
-            why = next((f" ({refusals[group]})" for group in misplaced if refusals.get(group)), "")
+            reasons = [refusals[group] for group in misplaced if refusals.get(group)]
+            reasons += await self._binding_rules(misplaced)
+            why = f" ({reasons[0]})" if reasons else ""
             text = f"{listed(list(misplaced))} could not be moved back{why}, so no further fault followed"
             self._recorder.error(text)
+
+    async def _binding_rules(self, groups: Collection[str]) -> list[str]:
+        """Describe the hard rules of `groups`. A new rule moves nothing, so the first placement may break one."""
+        view = (await self._clusters[HOSTS].state()).cluster.best
+        rules = [rule for rule in view.rules if not rule.soft] if view is not None else []
+        return [
+            f"the rule {rule.name!r} may forbid the earlier placement; a new run starts from the present one"
+            for rule in rules
+            if any(group in groups for group in rule.groups)
+        ]
 
     async def _move_offline(self, hosts: Mapping[str, str]) -> None:
         """Stop, move and start groups together, because each may need the place of another."""

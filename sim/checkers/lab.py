@@ -73,11 +73,12 @@ class Disturbances:
         epoch = epoch_of(machine.saved.term)  # nodes in a later force epoch cannot vote in this one
         alive = [m for m in world.machines.values() if m.alive and epoch_of(m.saved.term) == epoch]
         here = [m for m in alive if configuration.has(m.node, m.saved.store)]
-        if len(here) + configuration.witness < configuration.quorum:
+        has_witness = world.definition.witness_lun not in world.array.masked
+        if len(here) + (configuration.witness and has_witness) < configuration.quorum:
             return ""
         staying = {m.node for m in alive if world.now - m.started_at >= bound and m.core.may_vote()}
         # The current voters were down or had prevented quorum.
-        is_outdated = not machine.core.state.leads and world.checker.votes_of(staying, witness=True) is None
+        is_outdated = not machine.core.state.leads and world.checker.votes_of(staying, witness=has_witness) is None
         if world.excuses(Exemption.OUTDATED_VOTER_SET, when=is_outdated):
             return ""
         return (

@@ -266,12 +266,12 @@ def _write_scenarios(folder: Path, lab: Lab, assessment: Assessment, start: Star
 def _check(lab: Lab, assessment: Assessment, required: list[FailureKind]) -> int:
     """Report on `--require`, and return the exit status."""
     from analysis.assess.acceptance import is_accepted
-    from analysis.assess.requirements import unmet
+    from analysis.assess.requirements import required_cases, unmet
 
-    assessed = {result.case.first.kind for result in assessment.results}
+    assessed = {result.case.first.kind for result in required_cases(assessment, required)}
     absent = [kind for kind in dict.fromkeys(required) if kind not in assessed]
     for kind in absent:
-        progress(f"hvc: --require {kind}: {assessment.cluster} has no such failure; add it to the lab, or leave it out")
+        progress(f"hvc: --require {kind}: no such failure counts in {assessment.cluster}; add one, or leave it out")
     problems = [_problem(result) for result in unmet(assessment, required) if not is_accepted(lab, result.case)]
     if required and assessment.already_down:
         problems.insert(0, f"cannot start {count(len(assessment.already_down), 'VM')} even without a failure")

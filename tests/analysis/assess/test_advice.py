@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import tomllib
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from analysis.assess import advice as search
+from analysis.assess import settling
 from analysis.assess.advice import Advice, AdviceStep, advise
 from analysis.assess.advice_text import format_advice, trade_offs
 from analysis.assess.changes import Effort
@@ -17,9 +19,13 @@ from analysis.assess.engine import assess
 from analysis.assess.harm import Weights
 from analysis.assess.headline import headline, score_of
 from analysis.assess.result import Assessment, DownReason, FailureCase, FailureKind, SingleFailure, Verdict
+from analysis.assess.simulation import simulate
+from frontends.cli import run
+from model.errors import Exit, Failure
 from model.lab import lab_file
 from model.lab.lab import Lab
 from model.values import replace
+from tests.analysis.assess.designs import design_text
 from tests.repo.tree import ROOT
 
 Document = dict[str, Any]
@@ -194,6 +200,19 @@ def test_headline_does_not_count_the_loss_of_the_disks_or_of_a_vm_network() -> N
     score = score_of(assessment)
     assert [str(result.case) for result in score.unavoidable] == ["array SAN", "network LAN"]
     assert (score.survived, score.counted) == (len(assessment.results) - 3, len(assessment.results) - 2)
+
+
+@pytest.mark.parametrize(("only", "status"), [("networks", Exit.OK), ("network:LAN", Exit.INCONCLUSIVE)])
+def test_required_networks_are_those_that_the_headline_counts(tmp_path: Path, only: str, status: Exit) -> None:
+    (tmp_path / "lab.toml").write_text(design_text(["", "", ""], ['network = "LAN"']))
+    assert run(["assess", str(tmp_path / "lab.toml"), "--only", only, "--require", "networks"]) == status
+
+
+def test_fault_of_the_simulation_is_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(settling, "LIMIT_US", 0)
+    with pytest.raises(Failure) as raised:
+        simulate(parse(cluster([{}, {}, {}], [{}])), [])
+    assert raised.value.status is Exit.INCONCLUSIVE
 
 
 def test_failover_to_hosts_without_the_switch_is_assessed_as_it_runs() -> None:
