@@ -116,6 +116,7 @@ class FastPace(Pace):
                 self._delay_us = max(self._delay_us, machine.timing.delay)
                 self._notice_us = max(self._notice_us, _time_to_notice_us(machine.timing))
         self._quiet_at = self._notice_us
+        self._horizon_from = self._quiet_at
         self._facts_read = [0] * len(probes)
         self._skips: list[tuple[int, int]] = []
         self._given_up: set[str] = set()  # VMs left Failed for a missing device; their retries change nothing
@@ -152,7 +153,7 @@ class FastPace(Pace):
 
     def _awaits_groups(self) -> bool:
         """Return True if a group is pending. After HORIZON_US without a change, only a migration is awaited."""
-        if self._lab.now - self._quiet_at < HORIZON_US:
+        if self._lab.now - self._horizon_from < HORIZON_US:
             return any(_pending(probe, self._given_up) for probe in self._probes)
         return any(machine.migrations.streams for machine in self._running_machines())
 
@@ -184,7 +185,8 @@ class FastPace(Pace):
     def _note(self, probe: ClusterProbe, fact: Fact) -> None:
         """Allow time for the consequences of a fact."""
         if fact.kind in _MEMBERSHIP:
-            self._not_quiet_before(fact.at + self._notice_us)
+            # The horizon stays, because a handover of the lead that cannot succeed is tried again forever.
+            self._quiet_at = max(self._quiet_at, fact.at + self._notice_us)
         elif fact.kind is FactKind.GROUP_FAILED:
             database = probe.world.machines[fact.node].core.replica.database
             failed = database.groups[str(fact.get("group"))]
@@ -197,6 +199,7 @@ class FastPace(Pace):
 
     def _not_quiet_before(self, at: int) -> None:
         self._quiet_at = max(self._quiet_at, at)
+        self._horizon_from = max(self._horizon_from, at)
 
     @staticmethod
     def _write_if_exposed(probe: ClusterProbe, machine: Machine) -> bool:
@@ -224,9 +227,13 @@ def _resiliency_waits(probe: ClusterProbe) -> list[int]:
     """Return the time left in the resiliency periods that end next on the leader and on each isolated node."""
     waits = [machine.core.isolation.next_end_us(machine.clock()) for machine in probe.running()]
     leader = probe.leader()
-    if leader is not None:
+    if leader is not None and not _has_uncommitted(leader):  # such a leader cannot even isolate a node
         waits.append(leader.core.resiliency.next_end_us(leader.clock(), leader.core.replica.database))
     return [us for us in waits if us is not None]
+
+
+def _has_uncommitted(leader: Machine) -> bool:
+    return leader.core.replica.applied < leader.core.state.log.last_index
 
 
 def _pending(probe: ClusterProbe, given_up: set[str]) -> bool:
@@ -238,10 +245,10 @@ def _pending(probe: ClusterProbe, given_up: set[str]) -> bool:
             return True  # the node has yet to find a leader or to lose quorum
     if leader is None:
         return False
-    core = leader.core
-    if core.replica.applied < core.state.log.last_index:
+    if _has_uncommitted(leader):
         return True
 
+    core = leader.core
     watched = []
     unsteady = []
     any_changing = False

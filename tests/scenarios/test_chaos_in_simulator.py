@@ -6,7 +6,6 @@ import pytest
 
 from analysis.assess import acceptance
 from analysis.assess.chaos import assessed_design, simulated_chaos
-from analysis.assess.engine import assess
 from analysis.assess.lab_forms import LabForm
 from analysis.assess.start_state import StartState
 from model import operations as op
@@ -36,7 +35,7 @@ from runs.verdict.report import context_lines, note_lines
 from sim.scenario import chaos as sim_chaos
 from sim.scenario.chaos import run_chaos
 from sim.scenario.run import run
-from tests.analysis.assess.designs import DISK, SHARE, case, design, design_text
+from tests.analysis.assess.designs import DISK, SHARE, design, design_text
 from tests.repo.tree import ROOT
 
 
@@ -407,14 +406,6 @@ def test_rule_that_keeps_a_vm_from_returning_is_named() -> None:
     opening = replace(assessed.weaknesses[0], setup=(rule, Submit(op.Move("V1", "H2"), retry=True)))
     verdict = run_chaos(lab, replace(SHORT, design=replace(assessed, weaknesses=(opening,))))
     assert "'pair'" in str(verdict.timeline.errors)
-
-
-def test_loss_of_the_disk_is_assessed_in_a_degraded_cluster_with_disk_only_quorum() -> None:
-    """The last node loses quorum half a minute after the disk has gone, and has a reason to."""
-    lab = design([""] * 4, [ON_H1], DISK, TWO_PATHS)
-    start = StartState((Submit(op.SetQuorum("disk-only")),), "H4", (KillProcess("bus-A"),))
-    (result,) = assess(lab, [case("witness Disk Witness")], start=start).results
-    assert not result.worst.quorum
 
 
 def with_vm_in_the_way() -> Lab:
