@@ -90,7 +90,7 @@ def project_folder() -> Path | None:
 
 
 def selectable(known: Sequence[LabDir], folder: Path, of_project: Path | None = None) -> list[LabDir]:
-    """Return the labs of `folder`. If none of them runs, add those without a file, such as a demo's.
+    """Return the labs of `folder`. If none of them runs, add those whose file is unknown, but no temporary one.
 
     `of_project` is the `project_folder`. Where there is neither that nor a lab file, a command may act on any lab.
     """
@@ -98,11 +98,19 @@ def selectable(known: Sequence[LabDir], folder: Path, of_project: Path | None = 
     own = [lab for lab, owner in owners.items() if is_of_folder(owner, folder)]
     if any(lab.is_started for lab in own):
         return own
-    nearest = (of_project or lab_folder(folder)) if owners else None
+    nearest = (of_project or lab_folder(folder)) if known else None
     if nearest is None:
         return list(known)
     own = [lab for lab, owner in owners.items() if lab in own or is_of_folder(owner, nearest)]
     if any(lab.is_started for lab in own):
         return own
-    without_file = [lab for lab in known if lab not in owners]
+    without_file = [lab for lab in known if lab not in owners and not _is_temporary(lab)]
     return own + [lab for lab in without_file if lab.is_started or not own]
+
+
+def _is_temporary(directory: LabDir) -> bool:
+    """Return True if a lab without a file runs only for a command, such as `hvc run` or `hvc demo`."""
+    with contextlib.suppress(Unreadable):
+        runtime = directory.load()
+        return runtime is not None and bool(runtime.tied_to)
+    return False

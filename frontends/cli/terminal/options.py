@@ -149,7 +149,7 @@ class LabSelector:
         elsewhere = [directory for directory in known if directory not in here and (stopped or directory.is_started)]
         if elsewhere and not candidates:
             lines = ["no lab is running for this folder"]
-            lines += [f"lab {directory.name!r} belongs to {owner_of(directory)}" for directory in elsewhere]
+            lines += [f"lab {lab.name!r} belongs to {owner_of(lab) or 'another command'}" for lab in elsewhere]
             remedy = "start this folder's lab with `hvc up`; or choose another with --lab NAME"
             raise Failure(Exit.NOT_FOUND, "\n".join(lines), f"{remedy}; for a lab in containers, add --compose")
         if not candidates:

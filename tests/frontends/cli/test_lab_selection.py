@@ -21,7 +21,8 @@ from orchestrator.demos import lab_files
 from orchestrator.driver import stored
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import RECORD, LabDir, ProcessRole, ProcessState, labs
-from orchestrator.launch import plan
+from orchestrator.launch import launcher, plan
+from tests.analysis.assess.designs import design
 from tests.model.lab.samples import GOOD
 from tests.support.hvc import Hvc
 
@@ -66,6 +67,20 @@ def test_stopped_lab_is_listed_and_can_be_purged_by_name(hvc: Hvc) -> None:
     assert not two.path.exists()
     assert hvc("labs", "--local").stdout == ""
     assert hvc("down", "--purge").returncode == Exit.NOT_FOUND
+
+
+@pytest.mark.system
+async def test_folder_with_a_lab_file_never_means_the_temporary_lab_of_another_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    selector = LabSelector(None, tmp_path / "state", compose=False, project="")
+    async with launcher.tied(design([""], [""]), LabDir(tmp_path / "state" / "scenario")):
+        assert selector.directory().name == "scenario"
+        (tmp_path / "lab.toml").write_text(GOOD)
+        with pytest.raises(Failure) as raised:
+            selector.directory()
+        assert raised.value.status is Exit.NOT_FOUND
 
 
 def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path: Path) -> None:
