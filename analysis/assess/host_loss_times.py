@@ -40,6 +40,7 @@ class HostLossTimes:
         self._distances = {host: cluster.distances(host) for host in hosts}
         self._coordinators: dict[int, NodeId] = {volume.lun: volume.coordinator for volume in database.volumes.values()}
         voters = [node.id for node in cluster.nodes if node.weight and node.id in membership.members]
+        voters = voters or list(membership.members)  # with Disk Only, a node needs no weight to lead
         self._detection_us = 0
         first_missed_us = 0
         for host in hosts:

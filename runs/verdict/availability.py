@@ -147,6 +147,8 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         text = f"the volume of {held_up[0]} was full or offline, so the time of its failover shows nothing"
         return CheckResult(FAILS_OVER, outcome, text, "kill its host while the volume works")
     text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
+    if seamless := [failover for failover in timeline.failovers() if _was_seamless(timeline, failover, criteria)]:
+        text = f"{seamless[0].client} left {seamless[0].host} by a migration or between two requests, so none was timed"
     remedy = _KILL_ONE_HOST
     if criteria.client:
         remedy = "add --kind kill, or run without --client"
@@ -247,11 +249,14 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         cluster = timeline.cluster_of(client)
         if cluster is None:
             continue
-        for gap in stats.all_gaps:
+        for gap, parts in stats.joined_gaps_with_parts(timeline.fault_times_s()):
+            is_open = parts[-1] == stats.open_gap
             # The user's writes load these guests. The lab file says how long their probes may take.
             if client in members and gap in stats.slow_replies:
                 continue
-            accounted = _accounted_periods(timeline, client, gap)
+            accounted: list[Gap] = []
+            for part in parts:
+                accounted += _accounted_periods(timeline, client, part)
             # A gap begins at the last success, which is up to one interval before the outage.
             unexplained_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
             longest_s = max(longest_s, unexplained_s)
@@ -263,11 +268,11 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
                 f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
             )
             problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
-            if gap == stats.open_gap and (obstacle := cluster.conditions[client].obstacle):
+            if is_open and (obstacle := cluster.conditions[client].obstacle):
                 problem = _left_down(timeline, problem, gap, obstacle)
             # A node that gets no CPU time is declared down, which costs up to one failover.
             onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)
-            is_like_a_failover = gap != stats.open_gap and unexplained_s <= cluster.longest_allowed_s[client]
+            is_like_a_failover = not is_open and unexplained_s <= cluster.longest_allowed_s[client]
             may_have_starved = is_like_a_failover and onset.covered_s(timeline.stalls) > 0
             may_have_starved |= is_like_a_failover and client in members and onset.covered_s(timeline.busy) > 0
             has_stalled = unexplained_s - gap.covered_s(timeline.stalls) <= limit_s

@@ -159,15 +159,19 @@ class ClientStats:
 
         A thawed VM can reply a few times before it is stopped. A fault at one of `faults_s` begins a new gap.
         """
-        joined: list[Gap] = []
+        return [gap for gap, _ in self.joined_gaps_with_parts(faults_s)]
+
+    def joined_gaps_with_parts(self, faults_s: Sequence[float]) -> list[tuple[Gap, list[Gap]]]:
+        """Return each of the `joined_gaps`, and those of `all_gaps` that it consists of."""
+        series: list[list[Gap]] = []
         for gap in self.all_gaps:
-            served = Gap(joined[-1].end_s if joined else -math.inf, gap.begin_s)
+            served = Gap(series[-1][-1].end_s if series else -math.inf, gap.begin_s)
             is_own_fault = (served.begin_s <= at_s <= gap.begin_s + NOTICE_S for at_s in faults_s)
             if served.seconds >= MIN_SERVICE_S or gap in self.slow_replies or any(is_own_fault):
-                joined.append(gap)
+                series.append([gap])
             else:
-                joined[-1] = Gap(joined[-1].begin_s, gap.end_s)
-        return joined
+                series[-1].append(gap)
+        return [(Gap(parts[0].begin_s, parts[-1].end_s), parts) for parts in series]
 
     @property
     def longest(self) -> Gap | None:

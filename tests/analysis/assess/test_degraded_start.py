@@ -27,6 +27,11 @@ def test_last_node_may_lose_quorum_long_after_the_only_voting_disk_has_gone() ->
     assert verdict_of(lab, "witness Disk Witness", start) is Verdict.FAILS
 
 
+def test_host_without_weight_takes_over_with_disk_only_quorum() -> None:
+    lab = design(["", "weight = 0"], ['owner = "H1"'], DISK)
+    assert verdict_of(lab, "host H1", StartState(DISK_ONLY, "H1")) is Verdict.SURVIVES
+
+
 def test_endless_attempts_to_hand_over_the_lead_are_not_awaited() -> None:
     lab = design(["", ""], ['owner = "H1"'], DISK, profile="ws2022")
     assert verdict_of(lab, "drain H1", StartState(DISK_ONLY, "H1", WITHOUT_PEERS)) is Verdict.FAILS

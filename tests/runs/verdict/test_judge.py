@@ -162,6 +162,15 @@ def test_fault_accounts_only_for_the_outage_that_it_can_cause(
     assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
 
 
+@pytest.mark.parametrize(("served_s", "fails"), [(0.5, True), (2, False)])
+def test_short_gaps_without_a_cause_are_one_outage_if_service_does_not_last(served_s: float, fails: bool) -> None:
+    run = after_a_failover()
+    for _ in range(10):
+        run.down(1)
+        run.serve(served_s)
+    assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
+
+
 @pytest.mark.parametrize(
     ("limit_s", "down_s", "failed"), [(None, 4, []), (None, 7, [ACCOUNTED]), (9, 7, []), (3, 1, [DOWNTIME])]
 )
