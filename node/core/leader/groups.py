@@ -517,8 +517,9 @@ class GroupPlanner:
         """Return the nodes that could try to start a group if they had the memory."""
         return eligible(group.definition, group.owner, self._candidates, leave, (Obstacle.MEMORY, *TO_START))
 
-    def _preempt_for(self, group: Group, full: Sequence[NodeId], cause: str) -> bool:
-        """Make room for a group on one of the `full` nodes, and hold it. Return False if that is impossible."""
+    def _preempt_for(self, group: Group, nodes: Sequence[NodeId], cause: str) -> bool:
+        """Make room for a group on one of the `nodes` that lack it, and hold it. Return False if that is impossible."""
+        full = [node for node in nodes if not has_memory(group.definition.vm.memory_mb, node, self._candidates.room)]
         if not full or not supports_priorities(self._definition.properties.profile):
             return False
         leaving = {preemption.group for preemption in self._preempted}

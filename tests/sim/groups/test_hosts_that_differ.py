@@ -12,6 +12,7 @@ from model.cluster.policy import Policy, RestartAction
 from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import FactKind
 from model.scenario.actions import Submit
+from model.scenario.faults import CutLinks
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -118,6 +119,21 @@ def test_failover_leaves_a_site_in_which_no_host_has_the_switch() -> None:
     world = fail_over([east, east | NO_SWITCH, east | NO_SWITCH, west])
     assert attempts(world) == [2, 2, 3]
     assert state(world) == (GroupState.ONLINE, 4)
+
+
+def test_untried_host_without_a_link_is_not_taken_for_a_full_one() -> None:
+    """No host tracks its memory, so the leader has nothing to preempt, and nothing to wait for."""
+    cluster = Plan(nodes=4, vms=1).definition()
+    nodes = tuple(replace(node, **NO_SWITCH) if node.id in (2, 3) else node for node in cluster.nodes)
+    group = replace(cluster.groups[0], owner=ONE, vm=replace(cluster.groups[0].vm, network="Production"))
+    world = CheckedWorld(replace(cluster, nodes=nodes, groups=(group,)), 1)
+    world.start()
+    wait(world, 30)
+    FaultInjector(world).inject(CutLinks("HyperV-4", ("network",)))
+    wait(world, 10)
+    world.machines[ONE].kill()
+    wait(world, 40)
+    assert attempts(world)[:4] == [2, 2, 3, 2]
 
 
 def test_vm_that_no_host_can_start_stays_failed_after_the_failover_threshold() -> None:
