@@ -28,6 +28,7 @@ from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess, target_of
 from model.scenario.link_changes import cuts_of
 from model.scenario.targets import ARRAY, BUS, WITNESS
+from model.status.view import GroupView
 from model.storage.volume_resource import DOWN_STATES
 from model.values import replace
 from orchestrator.driver.described_lab import described_lab
@@ -106,14 +107,23 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     elif best.witness_is_offline:
         requests.append(Submit(op.Offline(CORE_GROUP, "group")))
     offline = {row.name for row in best.groups if not row.desired_online}
-    waiting = (Submit(op.Online(name, "group")) for name in groups if name not in offline and name not in placed)
+    given_up = tuple(row.name for row in best.groups if _is_given_up(row))
+    settled = {*offline, *placed, *given_up}
+    waiting = (Submit(op.Online(name, "group")) for name in groups if name not in settled)
     spare = (row.name for row in best.nodes if row.id in up and row.weight and not (row.outside or row.dynamic_weight))
     without_vote = "" if is_disk_only else next(spare, "")
     links = (cut for cut in cuts if any(nodes[node].name == target_of(cut) for node in up))
     faults = (*_faults(snapshot, up), *links, *waiting)
     lab = _with_link_assumptions(lab_to_assess(current), snapshot)
     leader = snapshot.node_name(best.leader)
-    return lab, StartState(tuple(requests), leader, faults, without_vote, running=frozenset(placed - offline))
+    running = frozenset(placed - offline)
+    return lab, StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
+
+
+def _is_given_up(group: GroupView) -> bool:
+    """Return True if a group stays Failed until an operator acts, or until RetryPeriodOnFailure has passed."""
+    is_failed = group.desired_online and group.state is GroupState.FAILED
+    return is_failed and group.problem is not None and group.problem.retry_us != 0
 
 
 def _with_link_assumptions(lab: Lab, snapshot: Snapshot) -> Lab:

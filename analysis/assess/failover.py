@@ -38,7 +38,7 @@ from .orders.bound import may_preempt_while_failing
 from .orders.placement import HostLoss, placement_of, restart_mb_of
 from .reasons import why_unplaced
 from .result import CaseOutcome, Condition, DownReason, Downtime, FailureCase, VmFate, VmResult, WhyDown
-from .start_state import StartState
+from .start_state import StartState, given_up_groups
 from .trial import at_windows_timings
 from .verdicts import ConditionRun
 
@@ -159,7 +159,7 @@ class Failovers:
             if should_serve and name not in self._sources:
                 why = unserved.get(name) or why_unplaced(group, nodes, NO_NODE, leader.planner)
                 already_down.append(VmResult(name, VmFate.DOWN, "", "", None, *why))
-        self.already_down = tuple(already_down)
+        self.already_down = (*given_up_groups(start), *already_down)
 
     def _start(self, leader: Leader, start: StartState, damage: ClusterDamage, last: Collection[str]) -> set[str]:
         """Bring the cluster into its first state, and return the groups that were stopped because they have no disk."""

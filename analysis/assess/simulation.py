@@ -23,7 +23,7 @@ from .orders.placement import HostLoss, placement_of, restart_mb_of
 from .real_cluster import with_failed_parts
 from .result import Assessment, CaseResult, Condition, FailureCase, VmResult
 from .settling import Unsettled
-from .start_state import StartState
+from .start_state import StartState, given_up_groups
 from .trial import Transcript, Trial, drained_in
 from .verdicts import ConditionRun
 
@@ -54,7 +54,7 @@ class Simulator:
             booted = self._boot(())
         self._usual = booted.condition()
         self._voters = booted.hosts.voters()
-        self.already_down = booted.already_down()
+        self.already_down = (*given_up_groups(start), *booted.already_down())
         leader = booted.hosts.leader()
         assert leader is not None, "`condition` found it"
         database = leader.core.replica.database

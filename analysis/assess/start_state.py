@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from model.scenario.actions import Action
 
+from .result import DownReason, VmFate, VmResult
+
 
 @dataclass(frozen=True, slots=True)
 class StartState:
@@ -19,6 +21,7 @@ class StartState:
         is_placed: Whether each VM is known to run on its `owner`. Otherwise the VMs start as those of a lab file do.
         running: The groups that run on their `owner` even if a new cluster would start them elsewhere. A failover can
             break a soft affinity rule, and a new rule moves no group.
+        given_up: The groups that have failed, and that the cluster does not restart. `requests` keep them offline.
     """
 
     requests: tuple[Action, ...]
@@ -27,8 +30,16 @@ class StartState:
     without_vote: str = ""
     is_placed: bool = True
     running: frozenset[str] = frozenset()
+    given_up: tuple[str, ...] = ()
 
     @property
     def degraded(self) -> bool:
         """True if anything is down, offline or disconnected."""
         return bool(self.requests or self.faults)
+
+
+def given_up_groups(start: StartState | None) -> tuple[VmResult, ...]:
+    """Return the groups that are down for a cause that no simulation has, such as a crash inside a VM."""
+    detail = "it has failed, and its restart policy allows no further attempt now"
+    names = () if start is None else start.given_up
+    return tuple(VmResult(name, VmFate.DOWN, "", "", None, DownReason.POLICY, detail) for name in names)

@@ -156,8 +156,8 @@ def describe_effect(rule: LinkRule) -> str:
 
 
 def describe_idle_cuts(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
-    """Name the cut links of the members on which they may send nothing for a long time, or return ""."""
-    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS)
+    """Name the cut links that a member notices only when it needs them or after a timeout, or return ""."""
+    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS, LinkKind.ARRAY, LinkKind.BUS)
     members = {node.id for node in cluster.nodes if not node.outside}
     cuts = [rule for rule in rules if rule.is_cut and rule.kind in idle and rule.node in members]
     return describe_links(cluster, cuts) if cuts else ""

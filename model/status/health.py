@@ -80,7 +80,7 @@ class LabState:
     that failed a client's request, with the error. `nested_problems`: one for each unhealthy guest cluster.
     `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
     because the caller's own container has left their networks. `split_guests`: the VMs that are cut off from another.
-    `idle_cuts`: the names of the cut links that a node notices only once it needs them.
+    `idle_cuts`: the names of the cut links that a node may not have noticed yet.
     """
 
     cluster: ClusterView

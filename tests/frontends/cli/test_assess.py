@@ -74,6 +74,21 @@ def test_link_that_loses_everything_counts_as_cut(tmp_path: Path, link: str) -> 
         assert f"H2 to {link}" in " ".join(assessed.stdout.split())
 
 
+def test_vm_that_the_cluster_has_given_up_on_is_down_before_any_failure(tmp_path: Path) -> None:
+    text = design_text(["", ""], ['restart_action = "dont-restart"'], 'timing = "lab"', SHARE)
+    with running(Lab(Hvc(tmp_path), "DESIGN", text)) as lab:
+        command = ("assess", "--only=hosts", "--require=hosts", "--json")
+        lab.ok("break", "vm", "V1")
+        assert lab.run("wait", "V1").returncode == Exit.REFUSED
+        assessed = lab.run(*command)
+        assert assessed.returncode == Exit.FAILED
+        assert [vm["name"] for vm in json.loads(assessed.stdout)["already_down"]] == ["V1"]
+        lab.ok("online", "V1")
+        lab.ok(*command)
+        lab.ok("cut", "H1", "bus:A")
+        assert lab.run("status", "--check").returncode == Exit.FAILED, "even before a node has noticed the cut"
+
+
 def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
     """A VM was moved, another is offline, and a host is paused. The lab file alone gives other results."""
     (tmp_path / "lab.toml").write_text(design_text(["", "", ""], ["", ""], 'timing = "lab"'))
