@@ -157,9 +157,13 @@ def describe_effect(rule: LinkRule) -> str:
 
 def describe_idle_cuts(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
     """Name the cut links that a member notices only when it needs them or after a timeout, or return ""."""
-    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS, LinkKind.ARRAY, LinkKind.BUS)
+    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS, LinkKind.ARRAY)
     members = {node.id for node in cluster.nodes if not node.outside}
-    cuts = [rule for rule in rules if rule.is_cut and rule.kind in idle and rule.node in members]
+    cuts = []
+    for rule in rules:
+        carries_heartbeats = rule.kind is LinkKind.BUS and not set(rule.ends).isdisjoint(cluster.enabled_buses)
+        if rule.is_cut and rule.node in members and (rule.kind in idle or carries_heartbeats):
+            cuts.append(rule)
     return describe_links(cluster, cuts) if cuts else ""
 
 

@@ -51,10 +51,10 @@ async def test_degrade_and_cut_name_the_groups_that_bypass_the_network(
         assert [warning.rpartition(": ")[2] for warning in result.warnings] == named
 
 
-def test_assessed_lab_has_an_assumption_for_degraded_links_but_not_for_cuts() -> None:
+def test_assessed_lab_names_its_cut_links_apart_from_the_degraded_ones_that_it_ignores() -> None:
     healthy = snapshot(two_hosts())
     rules = rules_after(healthy.definition, (), CutLinks("HyperV-2", ("bus:A",)), 0)
-    assert running_lab(replace(healthy, link_faults=rules))[0].assumptions == ()
     rules = rules_after(healthy.definition, rules, DegradeLinks("HyperV-1", ("array",), delay="1s"), 0)
-    (assumption,) = running_lab(replace(healthy, link_faults=rules))[0].assumptions
-    assert assumption.text.endswith(": HyperV-1 to array.")
+    cut, degraded = running_lab(replace(healthy, link_faults=rules))[0].assumptions
+    assert cut.text.endswith(": HyperV-2 to bus:A.")
+    assert degraded.text.endswith("ignored: HyperV-1 to array.")
