@@ -10,7 +10,7 @@ from typing import Final
 
 from . import ownership
 from .ownership import OwningFile, is_same_folder
-from .state import LabDir, Unreadable
+from .state import DEMO_PREFIX, SCENARIO_PREFIX, LabDir, Unreadable
 
 _DEFAULT_FILE: Final = "lab.toml"
 _MAX_COMPOSE_BYTES: Final = 1 << 20
@@ -109,8 +109,5 @@ def selectable(known: Sequence[LabDir], folder: Path, of_project: Path | None = 
 
 
 def _is_temporary(directory: LabDir) -> bool:
-    """Return True if a lab without a file runs only for a command, such as `hvc run` or `hvc demo`."""
-    with contextlib.suppress(Unreadable):
-        runtime = directory.load()
-        return runtime is not None and bool(runtime.tied_to)
-    return False
+    """Return True if a lab without a file is that of `hvc run` or `hvc demo`. Those share the user's directory."""
+    return directory.name.startswith((SCENARIO_PREFIX, DEMO_PREFIX))

@@ -31,6 +31,8 @@ RECORD: Final = "runtime.json"
 APPLIED: Final = "applied.json"
 RECORD_VERSION: Final = 1
 GUESTS: Final = "guests"
+DEMO_PREFIX: Final = "demo."
+SCENARIO_PREFIX: Final = "scenario-"
 START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 LOCK_TIMEOUT_S: Final = 120.0
 """How long a command waits for another command that starts or stops processes of the same lab."""

@@ -39,6 +39,7 @@ from orchestrator.driver.local import Local
 from orchestrator.driver.ownership import LabClaim
 from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Tie
 from orchestrator.driver.state import (
+    DEMO_PREFIX,
     LabDir,
     ProcessRecord,
     ProcessRole,
@@ -69,7 +70,6 @@ _WAVES = ((ProcessRole.BUS, ProcessRole.SAN, ProcessRole.WITNESS), (ProcessRole.
 _STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
 """Exit statuses of a node that cannot read or write its own store."""
 SECURE_VARIABLE: Final = "HVC_SECURE"
-_DEMO_PREFIX: Final = "demo."
 """The name prefix of demo labs. Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
 
 
@@ -494,14 +494,14 @@ async def tied(
 def demo_directory(home: Path) -> LabDir:
     """Remove the directories of abandoned demos, and return the directory for this process's demo."""
     remove_abandoned_demos(home)
-    return LabDir(home / f"{_DEMO_PREFIX}{os.getpid()}")
+    return LabDir(home / f"{DEMO_PREFIX}{os.getpid()}")
 
 
 def remove_abandoned_demos(home: Path) -> None:
     """Remove the directories of demos that were killed or never started."""
-    for entry in home.glob(f"{_DEMO_PREFIX}*"):
+    for entry in home.glob(f"{DEMO_PREFIX}*"):
         directory = LabDir(entry)
-        if not entry.name.removeprefix(_DEMO_PREFIX).isdecimal() or not directory.is_lab:
+        if not entry.name.removeprefix(DEMO_PREFIX).isdecimal() or not directory.is_lab:
             continue
         with contextlib.suppress(FileNotFoundError):  # another demo has just removed it
             if (lock := directory.try_lock()) is None:

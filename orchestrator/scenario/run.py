@@ -27,7 +27,7 @@ from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import images
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
-from orchestrator.driver.state import LabDir
+from orchestrator.driver.state import SCENARIO_PREFIX, LabDir
 from orchestrator.launch import compose_project, launcher
 from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
@@ -124,7 +124,8 @@ async def run(
     loop = asyncio.get_running_loop()
     began = loop.time()
     async with contextlib.AsyncExitStack() as stack:
-        name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
+        # Unique, and too long for a cluster name.
+        name = f"{SCENARIO_PREFIX}{scenario.name[:40]}-{secrets.token_hex(6)}"
         if image is None and scenario.criteria is not None and scenario.criteria.commands:
             # A command that names the recorded lab must find this one, and not the original.
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hvcluster-replay-")))

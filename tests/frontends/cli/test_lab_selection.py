@@ -75,8 +75,8 @@ async def test_folder_with_a_lab_file_never_means_the_temporary_lab_of_another_c
 ) -> None:
     monkeypatch.chdir(tmp_path)
     selector = LabSelector(None, tmp_path / "state", compose=False, project="")
-    async with launcher.tied(design([""], [""]), LabDir(tmp_path / "state" / "scenario")):
-        assert selector.directory().name == "scenario"
+    async with launcher.tied(design([""], [""]), LabDir(tmp_path / "state" / "scenario-slow-1")):
+        assert selector.directory().name == "scenario-slow-1"
         (tmp_path / "lab.toml").write_text(GOOD)
         with pytest.raises(Failure) as raised:
             selector.directory()
