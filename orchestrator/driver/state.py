@@ -32,6 +32,7 @@ APPLIED: Final = "applied.json"
 RECORD_VERSION: Final = 1
 GUESTS: Final = "guests"
 DEMO_PREFIX: Final = "demo."
+"""The name prefix of demo labs. Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
 SCENARIO_PREFIX: Final = "scenario-"
 START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 LOCK_TIMEOUT_S: Final = 120.0

@@ -70,7 +70,6 @@ _WAVES = ((ProcessRole.BUS, ProcessRole.SAN, ProcessRole.WITNESS), (ProcessRole.
 _STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
 """Exit statuses of a node that cannot read or write its own store."""
 SECURE_VARIABLE: Final = "HVC_SECURE"
-"""The name prefix of demo labs. Cluster names cannot contain a dot, so a user's lab is never mistaken for a demo."""
 
 
 def silent(_: str) -> None:

@@ -73,7 +73,7 @@ class Disturbances:
         epoch = epoch_of(machine.saved.term)  # nodes in a later force epoch cannot vote in this one
         alive = [m for m in world.machines.values() if m.alive and epoch_of(m.saved.term) == epoch]
         here = [m for m in alive if configuration.has(m.node, m.saved.store)]
-        has_witness = world.definition.witness_lun not in world.array.masked
+        has_witness = world.definition.witness_lun not in world.array.masked  # a lost disk has no vote to give
         if len(here) + (configuration.witness and has_witness) < configuration.quorum:
             return ""
         staying = {m.node for m in alive if world.now - m.started_at >= bound and m.core.may_vote()}
