@@ -95,8 +95,8 @@ def assess(
 
     A cluster survives a failure if it keeps quorum and every VM runs again, whichever node leads and in whatever order
     the VMs are placed. Otherwise the verdict is "depends on placement", "fails" or "not assessed". --require accepts
-    only "survives", and the failures in `accepted_failures` of the lab file's [cluster]. The report says whether that
-    verdict still holds after the VMs have moved.
+    only "survives", and the failures in `accepted_failures` of the lab file's [cluster]. It leaves out the loss of a VM
+    network on every host. The report says whether "survives" still holds after the VMs have moved.
 
     The headroom says how much can be added while one or two failed hosts are still survived. The advice lists changes
     that help, free ones first. Both assess changed clusters, so they take several times as long as the assessment.
