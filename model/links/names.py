@@ -155,14 +155,14 @@ def describe_effect(rule: LinkRule) -> str:
     return f"{describe_impairment(rule.impairment)} ({'each way' if rule.direction == 'both' else rule.direction})"
 
 
-def describe_idle_cuts(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
+def describe_cut_links(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str:
     """Name the cut links that a member notices only when it needs them or after a timeout, or return ""."""
-    idle = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS, LinkKind.ARRAY)
+    slow_to_notice = (LinkKind.PEERS, LinkKind.NETWORK, LinkKind.WITNESS, LinkKind.ARRAY)
     members = {node.id for node in cluster.nodes if not node.outside}
     cuts = []
     for rule in rules:
         carries_heartbeats = rule.kind is LinkKind.BUS and not set(rule.ends).isdisjoint(cluster.enabled_buses)
-        if rule.is_cut and rule.node in members and (rule.kind in idle or carries_heartbeats):
+        if rule.is_cut and rule.node in members and (rule.kind in slow_to_notice or carries_heartbeats):
             cuts.append(rule)
     return describe_links(cluster, cuts) if cuts else ""
 

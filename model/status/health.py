@@ -80,7 +80,7 @@ class LabState:
     that failed a client's request, with the error. `nested_problems`: one for each unhealthy guest cluster.
     `disconnected`: the Docker networks that each container lacks. `out_of_reach`: the processes that cannot be asked,
     because the caller's own container has left their networks. `split_guests`: the VMs that are cut off from another.
-    `idle_cuts`: the names of the cut links that a node may not have noticed yet.
+    `cut_links`: the names of the cut links that a node may not have noticed yet.
     """
 
     cluster: ClusterView
@@ -91,7 +91,7 @@ class LabState:
     disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
     out_of_reach: frozenset[str] = frozenset()
     split_guests: tuple[str, ...] = ()
-    idle_cuts: str = ""
+    cut_links: str = ""
 
 
 def verdict(lab: LabState) -> Health:
@@ -113,8 +113,8 @@ def reported_problems(lab: LabState) -> list[HealthProblem]:
     if lab.split_guests:
         text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
         found.append(HealthProblem("", text, needs_operator=True))
-    if lab.idle_cuts and not found:
-        text = f"the link from {lab.idle_cuts} is cut (end that with `hvc heal --all`)"
+    if lab.cut_links and not found:
+        text = f"the link from {lab.cut_links} is cut (end that with `hvc heal --all`)"
         found.append(HealthProblem("", text, needs_operator=True))
     return found
 

@@ -10,6 +10,7 @@ import hashlib
 import os
 import shlex
 from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from itertools import count, cycle
 from pathlib import Path
@@ -27,7 +28,7 @@ from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.project_record import DIRECTORY_PORT, FIRST_VM_PORT, PortUser, record_of, switch_of
-from runtime.process.ports import LOOPBACK, is_free
+from runtime.process.ports import reserve
 from runtime.security import authority
 
 from . import container_image, container_ports
@@ -276,8 +277,11 @@ def _added_ports(ports: Mapping[PortUser, int]) -> range:
     return range(first, first + container_ports.ADDED_PORTS + sum(map(container_ports.is_guest_port, ports.values())))
 
 
-def free_offset(lab: Lab) -> int:
-    """Return the lowest offset at which the lab's ports are free on this machine. Raises Failure."""
+def free_offset(lab: Lab, reservations: ExitStack) -> int:
+    """Return the lowest offset at which the lab's ports are free on this machine. Raises Failure.
+
+    Docker binds the ports much later, so no other call returns them until `reservations` is closed.
+    """
     fixed = set(lab.fixed_guest_ports.values())
     for cluster in (lab, *lab.nested):
         fixed.update(vm.port for vm in cluster.vms)
@@ -287,7 +291,8 @@ def free_offset(lab: Lab) -> int:
             continue
         for switch in switches_of(lab, offset):
             wanted.update(port.published for port in switch.ports)
-        if all(is_free(port, LOOPBACK) for port in wanted - fixed):
+        if (reserved := reserve(wanted - fixed)) is not None:
+            reservations.enter_context(reserved)
             return offset
     raise Failure(Exit.PORT_BUSY, "found no free ports for the lab", "choose them: `hvc new compose --port-offset N`")
 

@@ -10,7 +10,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
-from model.links.names import describe_idle_cuts
+from model.links.names import describe_cut_links
 from model.links.table import AttackRecord, LinkKind, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
@@ -155,7 +155,7 @@ class Snapshot(ClusterView):
             disconnected,
             out_of_reach,
             tuple(sorted(split)),
-            describe_idle_cuts(self.definition, self.link_faults),
+            describe_cut_links(self.definition, self.link_faults),
         )
 
     def why_unserved(self, name: str) -> str:

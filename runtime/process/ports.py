@@ -11,7 +11,7 @@ import os
 import random
 import re
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -122,6 +122,26 @@ def is_free(port: int, address: str = LOOPBACK) -> bool:
                 return False
             raise
     return True
+
+
+def reserve(wanted: Iterable[int], address: str = LOOPBACK) -> contextlib.ExitStack | None:
+    """Reserve free TCP ports until the result is closed, or return None if one of them is in use or reserved.
+
+    The reservation is a UDP socket with the same number. Only other callers respect it, so a server can still bind the
+    port. It holds for all users of the machine, and ends with the process. Raises OSError like `is_free`.
+    """
+    with contextlib.ExitStack() as sockets:
+        for port in sorted(wanted):  # of two callers that want the same ports, one gets all of them
+            marker = sockets.enter_context(socket.socket(_family(address), socket.SOCK_DGRAM))
+            try:
+                marker.bind((address, port))
+            except OSError as error:
+                if is_busy(error):
+                    return None
+                raise
+            if not is_free(port, address):
+                return None
+        return sockets.pop_all()
 
 
 def is_busy(error: OSError) -> bool:

@@ -53,7 +53,7 @@ class HealthChecker:
         overdue = [name for name in names if self._is_overdue(name)]
         if not overdue:
             return
-        lab = replace(lab_state(world, errors), idle_cuts="")  # health must not need to know the cause
+        lab = replace(lab_state(world, errors), cut_links="")  # health must not need to know the cause
         is_healthy = health.verdict(lab) is health.Health.HEALTHY
         defined = {group.name for group in world.definition.groups}
         for name in overdue:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_MS
-from model.links.names import describe_idle_cuts
+from model.links.names import describe_cut_links
 from model.links.table import LinkKind
 from model.status import health, served
 from model.status.cluster_view import ClusterView
@@ -35,8 +35,8 @@ def _running(world: CheckedWorld) -> list[Machine]:
 def lab_state(world: CheckedWorld, client_errors: Mapping[str, str]) -> health.LabState:
     """Return the state of one simulated cluster, with the given result of a client check."""
     stopped = stopped_processes(world)
-    cuts = describe_idle_cuts(world.definition, world.link_table.rules)
-    return health.LabState(cluster_view(world), stopped, world.array.alive, client_errors, idle_cuts=cuts)
+    cuts = describe_cut_links(world.definition, world.link_table.rules)
+    return health.LabState(cluster_view(world), stopped, world.array.alive, client_errors, cut_links=cuts)
 
 
 def stopped_processes(world: CheckedWorld) -> dict[str, str]:

@@ -114,15 +114,18 @@ def _find_file(lab: Lab, lab_file: Path, project: str) -> tuple[Path, str]:
     return file, found_project or project or lab.name.lower()
 
 
-def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fresh: bool) -> ComposeOptions | None:
+def _options_to_write(
+    lab: Lab, lab_file: Path, file: Path, project: str, reservations: contextlib.ExitStack, *, fresh: bool
+) -> ComposeOptions | None:
     """Return the options with which the compose file must be written, or None if it can stay.
 
     A file that the user has edited always stays. `definition` then says whether it fits.
+    The ports of a new file stay reserved until `reservations` is closed.
     Raises Failure for a file that stays and is too old, before Compose stops the lab.
     """
     trusted_lab = trusted_accesses(lab)
     if not file.exists():
-        offset = compose_file.free_offset(lab)
+        offset = compose_file.free_offset(lab, reservations)
         return ComposeOptions(
             lab_file=lab_file, output=file, project=project, port_offset=offset, trusted_lab=trusted_lab
         )
@@ -212,7 +215,9 @@ def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest, *, ado
     file, name = _find_file(lab, lab_file, project)
     project_ownership.check(name, lab_file, file, adopts=adopt)
     request.report.name = lab.name
-    if _options_to_write(lab, lab_file, file, project, fresh=False) is not None:
+    with contextlib.ExitStack() as reservations:
+        options = _options_to_write(lab, lab_file, file, project, reservations, fresh=False)
+    if options is not None:
         request.report.note(f"{file} would be written, and Compose would create the services that differ")
 
     async def preview() -> None:
@@ -247,16 +252,17 @@ def start(
 ) -> str:
     """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
     file, name = _find_file(lab, lab_file, project)
-    options = _options_to_write(lab, lab_file, file, project, fresh=fresh)
-    if request.answers and options is None and not _takes_answers(file):
-        remedy = f'add {DISK_VARIABLE}: "${{{DISK_VARIABLE}:-}}" to the environment of its service `ready`'
-        raise Failure(Exit.REFUSED, f"{file} cannot pass --disk to the lab", remedy)
-    requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
-    require(lab_request(lab_file, lab), *requests, consent=trust)
-    run_docker("compose", "version", remedy="install Docker's Compose plugin")
-    state_home().mkdir(mode=0o700, parents=True, exist_ok=True)
-    # Two runs of Compose would remove each other's containers.
-    with one_at_a_time(state_home(), f"project.{name}.lock"):
+    with contextlib.ExitStack() as held:
+        options = _options_to_write(lab, lab_file, file, project, held, fresh=fresh)
+        if request.answers and options is None and not _takes_answers(file):
+            remedy = f'add {DISK_VARIABLE}: "${{{DISK_VARIABLE}:-}}" to the environment of its service `ready`'
+            raise Failure(Exit.REFUSED, f"{file} cannot pass --disk to the lab", remedy)
+        requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
+        require(lab_request(lab_file, lab), *requests, consent=trust)
+        run_docker("compose", "version", remedy="install Docker's Compose plugin")
+        state_home().mkdir(mode=0o700, parents=True, exist_ok=True)
+        # Two runs of Compose would remove each other's containers.
+        held.enter_context(one_at_a_time(state_home(), f"project.{name}.lock"))
         project_ownership.check(name, lab_file, file, adopts=adopt, erases=fresh)
         if not fresh:
             asyncio.run(_check_edit(lab, lab_file, name, request))

@@ -137,7 +137,8 @@ def new_compose(
     file = containers.own_copy(file, output.parent)
     lab = read_trusted_lab(file, consent=trust)
     if port_offset is None:
-        port_offset = 0 if swarm else compose_file.free_offset(lab)
+        with contextlib.ExitStack() as reservations:
+            port_offset = 0 if swarm else compose_file.free_offset(lab, reservations)
     earlier = compose_folder.options_in(output, file)  # the VMs of a running project keep their ports
     options = compose_file.ComposeOptions(
         ports=container_ports.published(lab, {} if earlier is None else earlier.ports, all_vms=True),

@@ -132,7 +132,8 @@ def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> Ap
                 return _check_disk(environ, start, lun, store)
             return app(environ, start)
         except LogOverflow:
-            status, reason = "507 Insufficient Storage", "one request can change at most a quarter of the disk"
+            status = "507 Insufficient Storage"
+            reason = "the request does not fit in the log, which has a quarter of the disk; send less at once"
         except apsw.FullError:
             status, reason = "507 Insufficient Storage", "the disk is full"
         except HttpError as failure:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shlex
 from pathlib import Path
@@ -195,3 +196,10 @@ def test_swarm_puts_its_brokers_in_different_sites(tmp_path: Path) -> None:
     sites = {node.site for node in lab.nodes if services[node.name.lower()]["deploy"] == services["bus-b"]["deploy"]}
     assert services["bus-a"]["deploy"] == services[lab.nodes[0].name.lower()]["deploy"]
     assert sites == {"West"}
+
+
+def test_labs_that_start_together_get_different_ports() -> None:
+    lab = lab_file.load(LABS / "two-nodes.toml")
+    with contextlib.ExitStack() as reservations:
+        offsets = {compose_file.free_offset(lab, reservations) for _ in range(3)}
+    assert len(offsets) == 3

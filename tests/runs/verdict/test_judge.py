@@ -14,7 +14,7 @@ from model.values import replace
 from orchestrator.chaos.html_report import render
 from runs.verdict import records as rec
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, PROGRAMS_LAST, PROGRAMS_WORK, SERVED
-from runs.verdict.check import INCONCLUSIVE, PASSED
+from runs.verdict.check import INCONCLUSIVE, NOT_CHECKED, PASSED
 from runs.verdict.conduct import REPLAYED, TESTED
 from runs.verdict.design import MAINTENANCE
 from runs.verdict.history import HistoryFile, read_history
@@ -123,6 +123,14 @@ def test_lost_host_is_not_blamed_for_a_vm_that_could_not_start_before(was_down_b
     run.down(5)
     run.repair()
     assert run.problems() == {failed: "failed"}
+
+
+def test_failover_between_two_requests_is_not_timed_and_says_so() -> None:
+    run = ImaginedRun(WATCH)
+    run.fail_over(0)
+    (check,) = (check for check in judge(run.end()).checks if check.name == FAILS_OVER)
+    assert check.outcome is NOT_CHECKED
+    assert "D1 left HV1" in check.text
 
 
 def test_vm_that_the_cluster_leaves_offline_has_not_failed_over() -> None:

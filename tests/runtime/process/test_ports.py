@@ -15,6 +15,23 @@ def test_free_ports_are_distinct_and_can_be_bound() -> None:
     assert all(ports.is_free(port) for port in found)
 
 
+def test_reserved_port_is_refused_to_other_callers_but_not_to_its_server() -> None:
+    first, second = sorted(ports.free(2))
+    reservation = ports.reserve([second])
+    assert reservation is not None
+    with reservation:
+        assert ports.reserve([first, second]) is None
+        socket.create_server((ports.LOOPBACK, second)).close()
+    again = ports.reserve([first, second])
+    assert again is not None, "neither the refusal nor the closed reservation holds a port"
+    again.close()
+
+
+def test_port_of_a_server_cannot_be_reserved() -> None:
+    with socket.create_server((ports.LOOPBACK, 0)) as server:
+        assert ports.reserve([server.getsockname()[1]]) is None
+
+
 def test_free_ports_are_outside_the_ephemeral_range() -> None:
     """Otherwise an outgoing connection could take a dead node's port before it restarts."""
     low, high = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
