@@ -40,6 +40,6 @@ class StartState:
 
 def given_up_groups(start: StartState | None) -> tuple[VmResult, ...]:
     """Return the groups that are down for a cause that no simulation has, such as a crash inside a VM."""
-    detail = "it has failed, and its restart policy allows no further attempt now"
+    detail = "it has failed, and the cluster is not starting it again at present"
     names = () if start is None else start.given_up
     return tuple(VmResult(name, VmFate.DOWN, "", "", None, DownReason.POLICY, detail) for name in names)

@@ -49,12 +49,16 @@ def recorded_lab(definition: ClusterDefinition, scene: Scene) -> tuple[Lab, Star
     if not cluster["quorum"] or not up:
         raise Failure(Exit.REFUSED, "the cluster had no quorum at that time", "choose another point on the timeline")
     current = _with_members_and_owners(definition, scene)
-    offline = tuple(Submit(op.Offline(name, "group")) for name, view in groups.items() if view["state"] == "Offline")
+    offline = [name for name, view in groups.items() if view["state"] == "Offline"]
+    # A scene does not say why a group has failed or whether it restarts, so no simulation may start it.
+    failed = tuple(name for name, view in groups.items() if view["state"] == "Failed" and view["owner"] in up)
+    requests = tuple(Submit(op.Offline(name, "group")) for name in (*offline, *failed))
     voters = [node.name for node in current.nodes if node.weight and node.name in up]
     leader = cluster["leader"] if cluster["leader"] in up else (voters or up)[0]
     without_vote = next((name for name in voters if not nodes[name]["vote"]), "")
     running = frozenset(name for name, view in groups.items() if view["state"] == "Online" and view["owner"] in up)
-    return lab_to_assess(current), StartState(offline, leader, tuple(_faults(scene, up)), without_vote, running=running)
+    start = StartState(requests, leader, tuple(_faults(scene, up)), without_vote, running=running, given_up=failed)
+    return lab_to_assess(current), start
 
 
 def _with_members_and_owners(definition: ClusterDefinition, scene: Scene) -> ClusterDefinition:

@@ -80,6 +80,15 @@ def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Action,
     assert essentials(recording_of(again).scene) == essentials(original.scene)
 
 
+def test_vm_that_had_failed_at_a_past_moment_is_down_before_any_failure() -> None:
+    recording = recording_of(Trial(LAB))
+    scene = recording.scene
+    scene["groups"]["D2"]["state"] = "Failed"
+    lab, start = recorded_lab(recording.definition, scene)
+    assessment = engine.assess(lab, [FailureCase(HOSTS[0])], start=start)
+    assert [vm.name for vm in assessment.already_down] == ["D2"]
+
+
 @pytest.mark.parametrize(
     ("faults", "expected"),
     [
