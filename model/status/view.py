@@ -155,6 +155,7 @@ class GroupView(Value):
     saved: bool = False  # the VM is not running, and its memory is on its disk
     current_checkpoint: int = 0  # the id of the checkpoint from which the VM has continued
     disk_job: DiskJobView | None = None
+    left_offline: bool = False  # a failure, and no operator, has stopped it, and it does not start by itself
 
     @property
     def luns(self) -> set[LunId]:

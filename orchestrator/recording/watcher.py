@@ -180,7 +180,7 @@ class FaultWatcher:
             yield from volume_faults(snapshot)
             runs = chain.from_iterable(reply.runs for reply in snapshot.replies.values())
             yield from self._recorder.broken_vms(cluster, (run.group for run in runs if run.broken))
-            yield from stopped_groups(cluster, self._recorder.timeline)
+            yield from stopped_groups(cluster)
 
     async def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
         """Record the death of each process that was replaced between two polls."""

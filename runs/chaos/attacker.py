@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
-from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S, DrainStatus, GroupState, NodeStatus, ResourceState
 from model.errors import Exit, Failure
 from model.formats.wording import format_seconds, listed
@@ -479,11 +478,11 @@ class Attacker:
             await self._clock.sleep(POLL_S)
 
     async def _start_manual_groups(self, cluster: ChaosCluster, state: health.LabState) -> list[str]:
-        """Start the groups that a fault has left offline because of their priority, and describe them."""
+        """Start the groups that a fault has left offline because they do not start by themselves. Describe them."""
         problems = []
         for group in state.cluster.groups:
             was_running = self._recorder.group(group.name) is not None
-            if was_running and group.policy.priority is Priority.NO_AUTO_START and not group.desired_online:
+            if was_running and group.left_offline:
                 await _try_once(cluster, op.Online(group.name, "group"))
                 problems.append(f"{group.name} is offline")
         return problems

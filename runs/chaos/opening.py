@@ -137,8 +137,7 @@ class Opening:
             return []
         down = await recorder.until_served(MARGIN_S)
         self._schedule.expect(MARGIN_S, served=tuple(stats.vm for stats in recorder.timeline.expected_clients()))
-        # The cluster takes a VM offline that must not start by itself.
-        down += [client for client in recorder.timeline.clients if recorder.timeline.is_left_offline(client)]
+        down += recorder.timeline.left_offline()
         if down:
             recorder.say(f"  still down: {listed(down)}")
             await recorder.explain(down[0])  # now, because the repair removes the cause

@@ -172,6 +172,7 @@ class GroupConditions:
             failback_s=round(self._failback_us(role, group.policy) / US_PER_S, 1),
             coordinators=tuple(map(self._cluster.node_name, sorted(coordinators))),
             fencing_token=group.fencing_token,
+            left_offline=group.left_offline,
         )
 
     def _displacement_us(self, group: GroupView) -> int:

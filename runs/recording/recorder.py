@@ -489,7 +489,7 @@ class Recorder(ABC):
         has_failed_step = self.timeline.steps is not None and bool(self.timeline.steps.problem)  # it may expect service
         for cluster in self.clusters:
             for group in cluster.clients.groups.values():
-                is_stopped = group.client not in expected and not self.timeline.is_left_offline(group.client)
+                is_stopped = group.client not in expected and group.client not in self.timeline.left_offline()
                 if is_stopped and not has_failed_step:
                     broken = "" if group.broken_s is None else "; it has not served since it was broken"
                     state = "disconnected" if group.is_disconnected else "offline or paused"

@@ -17,7 +17,7 @@ from model.status.cluster_view import ClusterView
 from model.status.view import GroupView
 from model.values import replace
 from runs.verdict.records import HostScope
-from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE, RunTimeline
+from runs.verdict.timeline import BROKEN_VM, GUEST_NODE, LEFT_OFFLINE
 
 from .cluster import RecordedCluster
 from .groups import FollowedGroup
@@ -99,7 +99,7 @@ def volume_faults(cluster: ClusterView, *, undersized: bool = False) -> Iterator
             yield VisibleFault(offline.category, text, FaultImpact.LASTING, offline, lun=volume.lun)
 
 
-def stopped_groups(cluster: RecordedCluster, timeline: RunTimeline) -> Iterator[VisibleFault]:
+def stopped_groups(cluster: RecordedCluster) -> Iterator[VisibleFault]:
     """Yield the faults of the groups that are kept from serving, and of the programs that are offline in others."""
     for group in cluster.clients.groups.values():
         view = cluster.view_of(group.role.name)
@@ -107,7 +107,7 @@ def stopped_groups(cluster: RecordedCluster, timeline: RunTimeline) -> Iterator[
         if view is None or condition is None:
             continue
         if not condition.wanted:
-            yield _stopped_group(group, view, timeline)
+            yield _stopped_group(group, view)
             continue
         for name in group.stopped_applications(view):
             step = Submit(op.Offline(name, "resource"), retry=True)
@@ -115,10 +115,10 @@ def stopped_groups(cluster: RecordedCluster, timeline: RunTimeline) -> Iterator[
             yield VisibleFault(step.category, f"take {name!r} offline", FaultImpact.NONE, step, group.client)
 
 
-def _stopped_group(group: FollowedGroup, view: GroupView, timeline: RunTimeline) -> VisibleFault:
+def _stopped_group(group: FollowedGroup, view: GroupView) -> VisibleFault:
     """Return the fault for a group that is kept from serving. A renaming keeps its text."""
     client = group.client
-    if timeline.is_left_offline(client):  # no operator has done that
+    if view.left_offline:
         return VisibleFault(LEFT_OFFLINE, f"{client} stays offline", FaultImpact.LASTING, client=client)
     step: Action = Submit(op.Offline(group.role.name, "group"), retry=True)
     text = f"take {client} offline"

@@ -370,7 +370,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         elif gap.seconds > limit_s:
             result = _unobserved(timeline, result, gap)
         results.append(result)
-    still_down = [stats.vm for stats in timeline.expected_clients() if stats.error]
+    still_down = [stats.vm for stats in timeline.expected_clients() if stats.error] + timeline.left_offline()
     if timeline.application is not None and timeline.application.open_gap is not None:
         still_down.append(APPLICATION)
     if still_down:
@@ -420,6 +420,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
         elif stats.kind is ClientKind.HOST_ONLY and stats.vm not in reached_by_client:
             text = f"{stats.vm} is running, but no request has reached its guest"
             problems.append(CheckResult(SERVED, INCONCLUSIVE, text, "give the VM a `readiness` probe in the lab file"))
+    problems += [_not_restarted(timeline, client) for client in timeline.left_offline()]
     if problems:
         return worst_of(problems)
     reached = [stats.vm for stats in expected if stats.kind.sends_requests]
@@ -429,6 +430,18 @@ def check_served(timeline: RunTimeline) -> CheckResult:
     has_other_evidence = criteria is None or bool(criteria.verify)
     outcome = NOT_CHECKED if has_other_evidence else INCONCLUSIVE
     return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add a verify command")
+
+
+def _not_restarted(timeline: RunTimeline, client: str) -> CheckResult:
+    """Return the result for a group that a failure has stopped, and that does not start by itself."""
+    cluster = timeline.cluster_of(client)
+    assert cluster is not None, "the group was observed"
+    reason = cluster.conditions[client].stranded or "it did not start by itself"
+    text = f"{client} stays offline after a failure: {reason}"
+    if timeline.began.criteria is None:  # a scenario may be about just that
+        return CheckResult(SERVED, NOT_CHECKED, text, "add a `[verdict]` table to require that it serves")
+    remedy = "let it start automatically, or bring it online before the run ends"
+    return CheckResult(SERVED, FAILED, text, remedy, client, timeline.clients[client].open_gap)
 
 
 def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResult:

@@ -416,12 +416,14 @@ class GroupCondition(Value, omit_defaults=True):
         host: Its owner, or "".
         allowed_s: How long its policies and the lab's timers let a failover take.
         wanted: False if an operator has taken it or its service offline, paused it, or disconnected its adapter.
+            It is also False with `left_offline`.
         stranded: Why it has nowhere to fail over, even if all other nodes work.
         obstacle: Why the cluster cannot start it now.
         luns: The LUNs that hold its disks.
         failback_s: How long a failback takes it down, because it is saved and restored for that.
         coordinators: The hosts that coordinate its shared volumes.
         fencing_token: It changes whenever the cluster starts the group.
+        left_offline: A failure has stopped it, and it does not start by itself.
     """
 
     host: str
@@ -433,6 +435,7 @@ class GroupCondition(Value, omit_defaults=True):
     failback_s: float = 0.0
     coordinators: tuple[str, ...] = ()
     fencing_token: int = 0
+    left_offline: bool = False
 
 
 class ClusterObserved(_Record):

@@ -16,7 +16,7 @@ from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
-from .failovers import FailoverEnding, FailoverTracker, OwedFailover
+from .failovers import FailoverTracker, OwedFailover
 from .gaps import NOTICE_S, ClientStats, Gap, merge_gaps
 
 NO_FAULT: Final = "no known fault"
@@ -333,12 +333,12 @@ class RunTimeline:
         stats = self.clients[failover.client]
         return failover.down_s(stats) > failover.allowed_s + stats.interval_s
 
-    def is_left_offline(self, client: str) -> bool:
-        """Return True if the cluster has taken a group offline with its host, and the group has not served since."""
-        own = [failover for failover in self.failovers() if failover.client == client]
-        if not own or own[-1].ending is not FailoverEnding.LEFT_OFFLINE:
-            return False
-        return (self.clients[client].last_s or 0.0) <= own[-1].end_s
+    def left_offline(self) -> list[str]:
+        """Return the clients whose groups a failure has stopped, and that stay offline until an operator acts."""
+        found: list[str] = []
+        for cluster in self.clusters.values():
+            found += [client for client, condition in cluster.conditions.items() if condition.left_offline]
+        return found
 
     def count_starts(self, group: str) -> int:
         """Return how often a group has come online, after a boot or a move."""
@@ -471,6 +471,8 @@ class RunTimeline:
         periods = []
         repaired_s = -math.inf
         for fault in sorted((*faults, *lasting), key=lambda fault: fault.began.at_s):
+            if fault.began.kind == LEFT_OFFLINE:  # that is the outage itself, and no cause of it
+                continue
             if gap.begin_s <= repaired_s < fault.began.at_s:
                 periods.append(Gap(repaired_s, fault.began.at_s))
             repaired_s = max(repaired_s, fault.repaired_s)

@@ -7,13 +7,12 @@ from collections.abc import Iterator
 from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess
 from runs.recording.visible_faults import VisibleFault, link_fault, nested_node_fault, stopped_groups, volume_faults
 from runs.verdict.records import HOSTS
-from runs.verdict.timeline import RunTimeline
 from sim.checkers.lab_state import stopped_processes
 
 from .cluster import RecordedWorld
 
 
-def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized: bool) -> Iterator[VisibleFault]:
+def visible_faults(cluster: RecordedWorld, *, undersized: bool) -> Iterator[VisibleFault]:
     """Yield the faults that are in force. For `undersized`, see `volume_faults`."""
     world = cluster.world
     definition = world.definition
@@ -29,7 +28,7 @@ def visible_faults(cluster: RecordedWorld, timeline: RunTimeline, *, undersized:
         if machine.alive and any(path.held for path in machine.links.values()):
             yield VisibleFault(HoldPath.NAME, f"{HoldPath.NAME} {machine.name}", FaultImpact.LASTING)
     yield from volume_faults(cluster.state.cluster, undersized=undersized)
-    yield from stopped_groups(cluster, timeline)
+    yield from stopped_groups(cluster)
 
 
 def seen_broken(cluster: RecordedWorld) -> Iterator[str]:

@@ -154,7 +154,7 @@ class SimulatedRecorder(Recorder):
     def _watch_faults(self) -> None:
         visible: dict[str, VisibleFault] = {}
         for cluster in self.clusters if self._watches_faults else ():
-            found = list(visible_faults(cluster, self.timeline, undersized=self._is_undersized))
+            found = list(visible_faults(cluster, undersized=self._is_undersized))
             found += self.broken_vms(cluster, seen_broken(cluster))
             visible |= {fault.text: fault for fault in found}
         for text in [text for text in self._in_force if text not in visible]:

@@ -15,8 +15,8 @@ from model.lab.scenario_file import Scenario, parse
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import FreezeProcess
 from runs.scenario.lab import SLACK_S, Injection, RealSteps
-from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS
-from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, RECOVERS, SERVED
+from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED
 from runs.verdict.conduct import EXPECTED
 from runs.verdict.judge import RunVerdict, judge
 from runs.verdict.records import FaultBegan, HistoryRecord
@@ -399,6 +399,32 @@ def test_vm_that_the_cluster_leaves_offline_is_no_fault_of_its_own() -> None:
     assert verdict is not None
     assert [fault.began.kind for fault in verdict.timeline.root_faults()] == ["set-group", "kill"]
     assert FAILS_OVER in [check.name for check in verdict.problems]
+
+
+MANUAL = '{ do = "set_group", name = "D1", settings = { priority = "no-auto-start" }, retry = true, wait_s = 2 }'
+POWER_CUT = '{ do = "kill", target = "all", wait_s = 5 }, { do = "start", target = "all", wait_s = 60 }'
+KILL = '{ do = "kill", target = "HyperV-1", wait_s = 60 }'
+ONLINE = '{ do = "online", name = "D1", retry = true, wait_s = 20 }'
+OFFLINE = '{ do = "offline", name = "D1", retry = true }'
+
+
+@pytest.mark.parametrize(
+    ("steps", "table", "check", "outcome"),
+    [
+        ([MANUAL, POWER_CUT], "[verdict]", SERVED, FAILED),
+        ([MANUAL, POWER_CUT, POWER_CUT], "[verdict]", SERVED, FAILED),
+        ([MANUAL, KILL], "[verdict]", SERVED, FAILED),
+        ([MANUAL, POWER_CUT, "{ expect = { healthy = true, within_s = 9 } }"], "", SERVED, NOT_CHECKED),
+        ([MANUAL, POWER_CUT, ONLINE], "[verdict]", SERVED, PASSED),
+        ([MANUAL, POWER_CUT, ONLINE], "[verdict]\nmax_recovery_s = 30\ntime_scale = 1", RECOVERS, FAILED),
+        ([MANUAL, OFFLINE, POWER_CUT], "[verdict]", SERVED, PASSED),
+    ],
+)
+def test_vm_that_a_failure_leaves_offline_is_not_excused_like_one_that_an_operator_stops(
+    steps: list[str], table: str, check: str, outcome: JunitOutcome
+) -> None:
+    verdict = simulated(f"lab = {{ nodes = 3, vms = 2 }}\nstep = [{', '.join(steps)}]\n{table}")
+    assert [found.outcome for found in verdict.checks if found.name == check] == [outcome]
 
 
 def simulated(text: str) -> RunVerdict:

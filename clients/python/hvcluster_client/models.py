@@ -147,7 +147,7 @@ class Group:
         owner: The node that owns the group, if any.
         fencing_token: The fencing token, which increases with every assignment.
         lun: The LUN that holds its first disk.
-        desired_online: False if an operator took the group offline.
+        desired_online: False if the group stays offline until an operator starts it.
         moving_to: The target node during a move.
         move_type: The type of that move, such as live or quick.
         migration: NO_MIGRATION, SETUP, DATA_TRANSFER, MOVE, CANCELED or FAILURE.

@@ -218,6 +218,8 @@ class Group(Value):
         revision: The revision of the latest resource report for the current assignment.
         booted_on: The node whose processor features the VM uses. Live and quick migrations do not change it.
         code: Why the group is pending, has failed or has lost its owner, if a code says that.
+        left_offline: No operator has stopped the group. It went down with its host, volume or cluster, and is not one
+            that starts by itself.
     """
 
     definition: Role
@@ -244,6 +246,7 @@ class Group(Value):
     booted_on: NodeId = NO_NODE
     power: PowerState = PowerState()
     code: FactCode = FactCode.NONE
+    left_offline: bool = False
 
     @property
     def name(self) -> str:
@@ -313,7 +316,7 @@ class Group(Value):
             self.definition, by.owner, fencing_token, GroupState.PENDING, self.desired, NO_NODE, False, self.served,
             by.cause, by.rule, home, by.restarts, by.failovers, False, self.move_kind, self.moves, ended, by.resumes,
             by.holder, self._offline(), booted_on=self.booted_on if by.resumes or restored else by.owner,
-            power=self.power if by.resumes else self.power.unpaused(), code=by.code,
+            power=self.power if by.resumes else self.power.unpaused(), code=by.code, left_offline=self.left_offline,
         )  # fmt: skip
 
     def may_begin(self, move: BeginMove) -> bool:
@@ -347,7 +350,7 @@ class Group(Value):
             self.definition, self.owner, self.fencing_token, state, self.desired, self.moving_to, self.waiting, served,
             cause, reason, self.home, self.restarts, self.failovers, self.preempted, self.move_kind, self.moves,
             self._ended(MigrationState.FAILURE), self.resumes, self.holder, resources, max(self.revision, by.revision),
-            booted_on=self.booted_on, power=self.power.reported(by), code=code,
+            booted_on=self.booted_on, power=self.power.reported(by), code=code, left_offline=self.left_offline,
         )  # fmt: skip
 
     def is_new_report(self, by: ReportGroup) -> bool:
@@ -429,12 +432,13 @@ class Group(Value):
         vm = self.definition
         starts = vm.policy.priority is not Priority.NO_AUTO_START and unclustered.start_action(vm) != "Nothing"
         desired = self.desired and starts
+        left_offline = self.left_offline or (self.desired and not starts)
         return Group(
             self.definition, self.owner, self.fencing_token, GroupState.OFFLINE, desired, NO_NODE, waiting,
             self.served, cause, reason, self.home, self.restarts, self.failovers, self.preempted, self.move_kind,
             self.moves,
             self._ended(MigrationState.FAILURE), resources=self._offline(), revision=self.revision,
-            power=self.power.unpaused(), code=code,
+            power=self.power.unpaused(), code=code, left_offline=left_offline,
         )  # fmt: skip
 
     def wanted(self, online: bool) -> Group:

@@ -119,7 +119,7 @@ class Group(TypedDict):
     owner: Annotated[str | None, Doc("The node that owns the group, if any.")]
     fencing_token: Annotated[int, Doc("The fencing token, which increases with every assignment.")]
     lun: Annotated[int, Doc("The LUN that holds its first disk.")]
-    desired_online: Annotated[bool, Doc("False if an operator took the group offline.")]
+    desired_online: Annotated[bool, Doc("False if the group stays offline until an operator starts it.")]
     moving_to: Annotated[str | None, Doc("The target node during a move.")]
     move_type: Annotated[str | None, Doc("The type of that move, such as live or quick.")]
     migration: Annotated[str, Doc("NO_MIGRATION, SETUP, DATA_TRANSFER, MOVE, CANCELED or FAILURE.")]

@@ -202,6 +202,14 @@ def test_replay_of_a_watch_starts_a_vm_without_auto_start_and_does_not_stop_it(l
     assert [step.action.kind.NAME for step in steps if step.action] == ["online", "kill"]
 
 
+def test_watch_fails_if_a_power_cut_leaves_a_vm_offline(lab: Lab) -> None:
+    lab.ok("set", "group", "D1", "priority=no-auto-start")
+    script = f'hvc() {{ "{PROGRAM}" "$@"; }}; hvc kill all; sleep 2; hvc start all; hvc wait'
+    result = json.loads(lab.run("chaos", "--watch", f"--workload={script}", "--json").stdout)
+    assert {fault["kind"] for fault in result["faults"]} == {"kill"}
+    assert [check["outcome"] for check in result["checks"] if check["name"] == SERVED] == ["failed"]
+
+
 def test_watch_tells_a_graceful_stop_from_a_later_kill_of_the_same_host(lab: Lab) -> None:
     script = f"""set -e
         hvc() {{ "{PROGRAM}" "$@"; }}
