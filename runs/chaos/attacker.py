@@ -483,6 +483,7 @@ class Attacker:
         for group in state.cluster.groups:
             was_running = self._recorder.group(group.name) is not None
             if was_running and group.left_offline:
+                self._schedule.action(Submit(op.Online(group.name, "group"), retry=True))
                 await _try_once(cluster, op.Online(group.name, "group"))
                 problems.append(f"{group.name} is offline")
         return problems
