@@ -21,7 +21,7 @@ from .advice import advise
 from .advice_text import commands, describe_state
 from .cases import catalogue_of
 from .conditions import make_leader, take_vote
-from .lab_forms import LabForm, ignored_keys, other_forms, why_programs_are_untried
+from .lab_forms import LabForm, ignored_keys, other_forms, why_programs_are_untried, why_storage_loss_is_untried
 from .result import Assessment, CaseResult, FailureCase, FailureKind, PlacementScope, Verdict, VmFate
 from .trial import NoQuorum
 
@@ -70,7 +70,9 @@ def assessed_design(running: LabForm, described: Lab | None = None, edited: Lab 
     design = _with_guest_clusters(design, running)
     for form in other_forms(running, described, edited):
         design = _with_form(design, form)
-    return replace(design, unknown=design.unknown or why_programs_are_untried(running, described, edited))
+    forms = (running, described, edited)
+    untried = why_programs_are_untried(*forms) or why_storage_loss_is_untried(*forms)
+    return replace(design, unknown=design.unknown or untried)
 
 
 def _with_form(design: AssessedDesign, form: LabForm) -> AssessedDesign:

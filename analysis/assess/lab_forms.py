@@ -9,6 +9,7 @@ from itertools import chain
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
+from model.cluster.properties import forbids_failover
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.wording import listed
@@ -74,6 +75,21 @@ def why_programs_are_untried(running: LabForm, described: Lab, edited: Lab | Non
                 f"`hvc up` has not applied {resource.name!r} of {role}, so the run cannot show that it survives a crash"
             )
     return ""
+
+
+def why_storage_loss_is_untried(running: LabForm, described: Lab, edited: Lab | None = None) -> str:
+    """Return why a run cannot cut a group that needs it from the array, or "". Takes what `other_forms` takes."""
+    untried = "so the run cannot show that it survives when its host loses the array"
+    stopped = {group.name for group in _stopped_groups(running).get(running.lab.name, ())}
+    if names := sorted(_without_failover(running.lab) & stopped):
+        return f"{names[0]} is offline and its policy forbids a failover, {untried}"
+    if edited is not None and (names := sorted(_without_failover(edited) - _without_failover(described))):
+        return f"`hvc up` has not applied the policy that forbids a failover of {names[0]}, {untried}"
+    return ""
+
+
+def _without_failover(lab: Lab) -> set[str]:
+    return {group.name for group in lab.groups if group.clustered and forbids_failover(group.policy, lab.properties)}
 
 
 def _programs(lab: Lab) -> Iterator[tuple[str, ResourceDefinition]]:

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from model.values import field_names, replace
 
+from .policy import Policy, RestartAction
 from .vocabulary import US_PER_MS
 
 PROFILES: Final = ("ws2008r2", "ws2012", "ws2012r2", "ws2016", "ws2019", "ws2022", "ws2025")
@@ -572,6 +573,11 @@ def resiliency_us(p: Properties, own_ms: int | None) -> int:
 def failover_threshold(properties: Properties, nodes: int) -> int:
     """Return how often a group or volume may fail over within the failover period, in a cluster of `nodes`."""
     return properties.failover_threshold if properties.failover_threshold >= 0 else max(1, nodes - 1)
+
+
+def forbids_failover(policy: Policy, properties: Properties) -> bool:
+    """Return True if a group never fails over after a failure of its own. It still does after the loss of its host."""
+    return policy.restart_action is not RestartAction.RESTART_NOTIFY or properties.failover_threshold == 0
 
 
 def with_values(properties: Properties, values: Mapping[str, int | float | bool | str]) -> Properties:

@@ -108,6 +108,9 @@ class Online(Operation):
 
     name: _Name
     kind: _Kind = None
+    reset_counts: Annotated[
+        bool, "Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do that."
+    ] = False
 
     SPEC = Spec("group", "online", {"name": "D1"}, lasts=True, on_bare_hosts=True)
 

@@ -96,6 +96,7 @@ class Attacker:
         self._has_missed_failover = False
         self._first_hosts = first_hosts
         self._reset_at: dict[str, int] = {}  # each group's fencing token when its failure counts were last reset
+        self._tried_groups: set[str] = set()  # the groups that were on a host which a round with a `group` has attacked
 
     @property
     def detection_s(self) -> float:
@@ -142,6 +143,8 @@ class Attacker:
         A run that is stopped before the end of these rounds cannot pass.
         """
         for attack_round in rounds:
+            if attack_round.group in self._tried_groups:
+                continue
             if self.may_continue and not self._has_missed_failover:
                 try:
                     await self._reset_failure_counts()
@@ -149,16 +152,18 @@ class Attacker:
                     self._recorder.error(error.text)
                 await self.run([attack_round], math.inf, fails_back=fails_back)
             if self._stop.is_set():
-                self._recorder.error(f"the run was stopped before the end of {attack_round.attacks[0]}")
+                self._recorder.error("the run was stopped before the end of its opening faults")
+                return
 
     async def _reset_failure_counts(self) -> None:
-        """Bring the groups that have restarted online again, which only makes the cluster forget their failures."""
+        """Make the cluster forget the failures of the running groups that have restarted since the last call."""
         for number, cluster in enumerate(self._clusters):
             for group in (await cluster.state()).cluster.groups:
                 has_restarted = self._reset_at.get(group.name, 1) != group.fencing_token
                 if has_restarted and group.desired_online and not group.paused:
                     self._reset_at[group.name] = group.fencing_token
-                    await self.perform(number, Submit(op.Online(group.name, "group"), retry=True))
+                    reset = op.Online(group.name, "group", reset_counts=True)
+                    await self.perform(number, Submit(reset, retry=True))
 
     async def fail_back(self) -> None:
         """Move the hosts' groups back to where the run found them. If that fails, the run cannot pass."""
@@ -264,10 +269,25 @@ class Attacker:
         state = await self._clusters[attack.cluster].state()
         return aimed_at_vms(attack, candidates, state.cluster, aim)
 
+    async def _aimed_at_group(self, attack: Attack, name: str) -> tuple[Attack, ...]:
+        """Return the same attack on a group's present host, or none if the lab need not survive that."""
+        cluster = await self._until_moves_end(self._clusters[HOSTS])  # the last repair may have begun a failback
+        group = cluster.group(name)
+        if group is None:
+            return ()
+        self._tried_groups.update(other.name for other in cluster.groups if other.owner == group.owner)
+        host = cluster.node_name(group.owner)
+        found = [other for other in self._attacks if attack.is_like(other) and other.target == host and not other.risk]
+        return tuple(found[:1])
+
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
         if attack_round.aim is not None:
             attacks = (await self._aimed(attacks[0], attack_round.aim),)
+        if attack_round.group:
+            attacks = await self._aimed_at_group(attacks[0], attack_round.group)
+        if not attacks:
+            return
         # A failback may still be under way, and the cluster refuses a second move of the same group.
         if isinstance(attacks[0].action, Submit):
             await self._until_moves_end(self._clusters[attacks[0].cluster])

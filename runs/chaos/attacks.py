@@ -16,6 +16,7 @@ from typing import Final
 from model import operations as op
 from model.cluster.move_types import leaving_by
 from model.cluster.policy import AffinityRule, RestartAction
+from model.cluster.properties import forbids_failover
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MoveKind
 from model.errors import Exit, Failure, find
@@ -116,13 +117,15 @@ class AttackRound:
     """Attacks that are in force together. Each is followed by a pause of `pause` times the failure detection time.
 
     Unless the round is `brief`, the repair also waits for the failover, so that it does not shorten the downtime.
-    `aim` is for `aimed_at_vms`, or None if the targets stay as drawn.
+    `aim` is for `aimed_at_vms`, or None if the targets stay as drawn. With `group`, the target is the host that has
+    that group when the round begins.
     """
 
     attacks: tuple[Attack, ...]
     pause: float
     brief: bool
     aim: float | None
+    group: str = ""
 
 
 def possible_attacks(clusters: Sequence[ClusterView]) -> list[Attack]:
@@ -274,15 +277,16 @@ def kill_round(attacks: Sequence[Attack], host: str) -> AttackRound:
 
 
 def storage_rounds(attacks: Sequence[Attack], cluster: ClusterView) -> list[AttackRound]:
-    """Return the cuts from the array of the hosts with a group that never fails over after a failure of its own.
+    """Return a cut from the array for the host of each group that never fails over after a failure of its own.
 
     Such a group survives only if it is moved before its disk times out, which no assessment covers.
     """
+    cut = next((attack for attack in attacks if attack.kind == "cut-array" and not attack.risk), None)
+    if cut is None:
+        return []
     groups = [group for group in cluster.groups if group.desired_online and group.clustered]
-    staying = [group for group in groups if group.policy.restart_action is not RestartAction.RESTART_NOTIFY]
-    hosts = {cluster.node_name(group.owner) for group in staying}
-    cuts = [attack for attack in attacks if attack.kind == "cut-array" and attack.target in hosts and not attack.risk]
-    return [AttackRound((cut,), pause=2.0, brief=False, aim=None) for cut in cuts]
+    staying = [group.name for group in groups if forbids_failover(group.policy, cluster.properties)]
+    return [AttackRound((cut,), pause=2.0, brief=False, aim=None, group=name) for name in staying]
 
 
 def hosts_with(clusters: Sequence[ClusterView], matches: Callable[[ResourceDefinition], bool]) -> set[str]:

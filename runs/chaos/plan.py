@@ -142,9 +142,7 @@ async def play(
             return not attacker.is_unrecovered
         crashed = _hosts_to_crash(design, plan.select(possible, risky=False), start, recorder)
         await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
-        if attacker.may_continue:
-            now = (await clusters[HOSTS].state()).cluster  # the kills have moved groups
-            await attacker.run_singly(storage_rounds(attacks, now), fails_back=fails_back)
+        await attacker.run_singly(storage_rounds(attacks, hosts), fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
         if plan.judged_criteria().require_failover:

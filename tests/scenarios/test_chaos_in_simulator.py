@@ -155,20 +155,55 @@ def test_vm_that_stays_down_after_a_long_pause_of_its_volume_fails_the_run() -> 
     assert (first.name, first.down) == ("host H1", ("V1",))
 
 
-@pytest.mark.search
-@pytest.mark.parametrize(("grace_ms", "outcome"), [(20_000, FAILED), (5_000, PASSED)])
-def test_host_of_a_vm_that_must_not_restart_loses_the_array_before_any_random_fault(
-    grace_ms: int, outcome: JunitOutcome
-) -> None:
-    vms = [ON_H1, ON_H1, 'owner = "H3", restart_action = "dont-restart"']
-    properties = f"[properties]\nguest_disk_timeout_ms = 10000\npath_loss_grace_ms = {grace_ms}"
-    text = design_text(["", "", ""], vms, DISK, TWO_PATHS, properties)
-    # On a shared volume, its I/O would be redirected.
+DONT_RESTART = 'restart_action = "dont-restart"'
+LONG_GRACE = "path_loss_grace_ms = 20000"
+
+
+def with_own_lun(vms: list[str], properties: str, hosts: int = 3) -> Lab:
+    """Return a lab whose third VM has a LUN. On a shared volume, its I/O would be redirected."""
+    table = f"[properties]\nguest_disk_timeout_ms = 10000\n{properties}"
+    text = design_text([""] * hosts, vms, DISK, TWO_PATHS, table)
     text = text.replace(', { name = "CSV2", lun = 3 }', "").replace('"V3", volume = "CSV1"', '"V3", lun = 3')
-    lab = parse("own-lun", text).lab
-    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001))
-    assert "cut H3 array" in [fault.began.text for fault in verdict.timeline.faults.values()]
+    return parse("own-lun", text).lab
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    ("vm", "properties", "host", "outcome"),
+    [
+        (f'owner = "H3", {DONT_RESTART}', LONG_GRACE, "H3", FAILED),
+        (f'owner = "H3", {DONT_RESTART}', "path_loss_grace_ms = 5000", "H3", PASSED),
+        (f'{ON_H1}, {DONT_RESTART}, preferred = ["H1"], auto_failback = true', LONG_GRACE, "H1", FAILED),
+        ('owner = "H3"', f"{LONG_GRACE}\nFailoverThreshold = 0", "H3", FAILED),
+    ],
+)
+def test_host_of_a_vm_that_must_not_fail_over_loses_the_array_before_any_random_fault(
+    vm: str, properties: str, host: str, outcome: JunitOutcome
+) -> None:
+    verdict = simulated_chaos(with_own_lun([ON_H1, ON_H1, vm], properties), replace(SHORT, seconds=0.001))
+    assert f"cut {host} array" in [fault.began.text for fault in verdict.timeline.faults.values()]
     assert verdict.outcome is outcome
+
+
+@pytest.mark.search
+def test_opening_cuts_do_not_use_up_the_failover_threshold_of_another_vm() -> None:
+    """V3 fails over at each cut. V1 and V2 are the reason for the cuts, and survive them on their shared volume."""
+    stays = 'restart_action = "restart-no-notify"'
+    vms = [f"{ON_H1}, {stays}", f'owner = "H2", preferred = ["H2"], auto_failback = true, {stays}', 'owner = "H2"']
+    lab = with_own_lun(vms, LONG_GRACE, hosts=2)
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001))
+    assert {"cut H1 array", "cut H2 array"} <= {fault.began.text for fault in verdict.timeline.faults.values()}
+    assert verdict.problems == []
+
+
+def test_policy_that_forbids_a_failover_is_not_passed_untried() -> None:
+    lenient = with_own_lun([ON_H1] * 3, "")
+    strict = with_own_lun([ON_H1, ON_H1, f"{ON_H1}, {DONT_RESTART}"], "")
+    stopped = {strict.name: StartState((Submit(op.Offline("V3", "group")),), "")}
+    assert not assessed_design(LabForm(strict), strict, strict).unknown
+    assert not assessed_design(LabForm(lenient, stopped)).unknown
+    assert "V3 is offline" in assessed_design(LabForm(strict, stopped)).unknown
+    assert "has not applied" in assessed_design(LabForm(lenient), lenient, strict).unknown
 
 
 @pytest.mark.search

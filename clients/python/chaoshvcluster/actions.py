@@ -1316,6 +1316,7 @@ def online(
     name: str,
     *,
     kind: Literal["group", "resource"] | None = None,
+    reset_counts: bool = False,
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, Any]:
@@ -1324,6 +1325,8 @@ def online(
     Args:
         name: The name of a VM, another group or a resource (case-insensitive).
         kind: What the name means if both have it. Default: the group.
+        reset_counts: Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do
+            that.
         wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
             Default: wait until it ends.
 
@@ -1338,7 +1341,7 @@ def online(
         func: online
         arguments: {"name": "D1"}
     """
-    return asdict(lab(configuration).online(name=name, kind=kind, wait_s=wait_s))
+    return asdict(lab(configuration).online(name=name, kind=kind, reset_counts=reset_counts, wait_s=wait_s))
 
 
 def offline(

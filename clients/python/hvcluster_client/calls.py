@@ -2075,7 +2075,12 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
 
     def online(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+        self,
+        name: str,
+        *,
+        kind: Literal["group", "resource"] | None = None,
+        reset_counts: bool = False,
+        wait_s: float | None = None,
     ) -> ActionResult:
         """Bring a VM, role or resource online.
 
@@ -2085,6 +2090,8 @@ class Calls(ABC):
         Args:
             name: The name of a VM, another group or a resource (case-insensitive).
             kind: What the name means if both have it. Default: the group.
+            reset_counts: Reset a group's counts of restarts and failovers even if it is online. Windows Server
+                cannot do that.
             wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
                 Default: wait until it ends.
 
@@ -2104,7 +2111,12 @@ class Calls(ABC):
             >>> cluster.online("D1").message
             'D1 is online'
         """
-        return self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
+        return self._send(
+            ActionResult,
+            "POST",
+            "/online",
+            body={"name": name, "kind": kind, "reset_counts": reset_counts, "wait_s": wait_s},
+        )
 
     def offline(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
@@ -4111,10 +4123,20 @@ class AsyncCalls(ABC):
         return await self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
 
     async def online(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+        self,
+        name: str,
+        *,
+        kind: Literal["group", "resource"] | None = None,
+        reset_counts: bool = False,
+        wait_s: float | None = None,
     ) -> ActionResult:
         """See `Lab.online`."""
-        return await self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/online",
+            body={"name": name, "kind": kind, "reset_counts": reset_counts, "wait_s": wait_s},
+        )
 
     async def offline(
         self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None

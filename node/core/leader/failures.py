@@ -51,6 +51,11 @@ class _History:
         self.retry_at: Instant | None = None
         self.excused = False  # the last failure was caused by the array
 
+    def was_reset(self, group: Group) -> bool:
+        """Return True if an operator has reset the counts. Those of the present failure are not in the database yet."""
+        is_failing = self.failed == group.fencing_token and group.state is not GroupState.OFFLINE
+        return not (group.restarts or group.failovers or is_failing)
+
 
 class Failures:
     """The failure history of all groups, as seen by this leader."""
@@ -90,8 +95,8 @@ class Failures:
         if track is None:
             track = self._tracks[group.name] = _History(group, now)
         policy = group.definition.policy
-        if not group.restarts and not group.failovers and track.failed != group.fencing_token:
-            track.restarts, track.failovers, track.retry_at = [], [], None  # an operator reset the counts
+        if track.was_reset(group):
+            track.restarts, track.failovers, track.retry_at = [], [], None
         if track.failed != group.fencing_token:
             track.failed, track.since, track.excused = group.fencing_token, now, False
             if group.lacks_device:
@@ -183,7 +188,10 @@ class Failures:
 
     def counts(self, group: Group) -> tuple[int, int]:
         """Return the restart and failover counts to store in the database."""
-        if group.state is GroupState.OFFLINE and not group.restarts and not group.failovers:
-            self._tracks.pop(group.name, None)  # an operator took the group offline, which resets the counts
         track = self._tracks.get(group.name)
-        return (len(track.restarts), len(track.failovers)) if track else (group.restarts, group.failovers)
+        if track is None:
+            return group.restarts, group.failovers
+        if track.was_reset(group):
+            del self._tracks[group.name]
+            return 0, 0
+        return len(track.restarts), len(track.failovers)

@@ -54,6 +54,9 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
     online, database = isinstance(operation, op.Online), cluster.database
     is_group = operation.kind == "group"
     is_core = operation.name not in database.groups if is_group else is_core_resource(database, operation.name)
+    resets_counts = isinstance(operation, op.Online) and operation.reset_counts
+    if resets_counts and (is_core or not is_group):
+        return refused("refused", "only the counts of a VM or role can be reset; name its group")
     if is_core:
         return set_core_online(operation, cluster)
     if is_group:
@@ -63,7 +66,10 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
             return refuse_unmonitored(cluster, group) or done(f"{group.name} is resumed", SetPaused(group.name, False))
         opened = open_files(cluster, group) if online else ()
         settles = _settles(cluster, cluster.after(*opened).groups[group.name], online)
-        return refuse_unmonitored(cluster, group) or begun(cluster, settles, *opened, SetDesired(group.name, online))
+        commands = (*opened, SetDesired(group.name, online))
+        if resets_counts and (group.restarts or group.failovers):  # so there is work even if it is online
+            return refuse_unmonitored(cluster, group) or Decision(settles, commands)
+        return refuse_unmonitored(cluster, group) or begun(cluster, settles, *commands)
     group, status = _find(cluster, operation.name)
     if online and group.state is not GroupState.ONLINE:
         return refused("refused", f"group {group.name} is {state_of(group)}; bring the group online first")

@@ -1635,28 +1635,36 @@ class Online(_message.Message):
 
     NAME_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
+    RESET_COUNTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of a VM, another group or a resource (case-insensitive)."""
     kind: _builtins.str
     """What the name means if both have it. Default: the group. One of: group, resource."""
+    reset_counts: _builtins.bool
+    """Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do that."""
     def __init__(
         self,
         *,
         name: _builtins.str | None = ...,
         kind: _builtins.str | None = ...,
+        reset_counts: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_name", b"_name", "kind", b"kind", "name", b"name"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_name", b"_name", "_reset_counts", b"_reset_counts", "kind", b"kind", "name", b"name", "reset_counts", b"reset_counts"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_name", b"_name", "kind", b"kind", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_name", b"_name", "_reset_counts", b"_reset_counts", "kind", b"kind", "name", b"name", "reset_counts", b"reset_counts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__kind: _TypeAlias = _typing.Literal["kind"]  # noqa: Y015
     _WhichOneofArgType__kind: _TypeAlias = _typing.Literal["_kind", b"_kind"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__reset_counts: _TypeAlias = _typing.Literal["reset_counts"]  # noqa: Y015
+    _WhichOneofArgType__reset_counts: _TypeAlias = _typing.Literal["_reset_counts", b"_reset_counts"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__kind) -> _WhichOneofReturnType__kind | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__reset_counts) -> _WhichOneofReturnType__reset_counts | None: ...
 
 Global___Online: _TypeAlias = Online  # noqa: Y015
 

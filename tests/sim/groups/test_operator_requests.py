@@ -236,6 +236,17 @@ def test_request_for_current_state_succeeds_immediately() -> None:
         assert send_request(world, request, seconds=2).ok
 
 
+@pytest.mark.parametrize(("reset_counts", "state"), [(False, GroupState.FAILED), (True, GroupState.ONLINE)])
+def test_running_group_keeps_its_failure_counts_unless_they_are_reset(reset_counts: bool, state: GroupState) -> None:
+    world = lab(1, 2, D1=Policy(restart_threshold=0))
+    for _ in range(3):
+        assert send_request(world, op.Online("D1", reset_counts=reset_counts), seconds=2).ok
+        for machine in world.machines.values():
+            machine.break_vm("D1", "crash")
+        wait(world, 20)
+    assert leader(world).core.replica.database.groups["D1"].state is state
+
+
 @pytest.mark.conforms("failover-budget")
 def test_starting_failed_group_retries_immediately() -> None:
     """Start-ClusterGroup does not wait for RetryPeriodOnFailure. Stop-ClusterGroup takes a failed group offline."""

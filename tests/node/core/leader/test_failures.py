@@ -79,6 +79,14 @@ def test_after_nodes_minus_one_failovers_it_stays_failed_for_an_hour() -> None:
     assert failing.failures.next(Instant(HOUR + 2 * MINUTE), failing.group, 3, here=True)[0] is FailureAction.RESTART
 
 
+def test_move_does_not_bring_back_counts_that_an_operator_has_reset() -> None:
+    failing = FailingGroup(restart_threshold=0)
+    failing.fails(0)
+    online = replace(failing.group, state=GroupState.ONLINE, fencing_token=FencingToken(2))
+    assert failing.failures.counts(online) == (0, 1)
+    assert failing.failures.counts(online.wanted(True)) == (0, 0)
+
+
 @pytest.mark.parametrize(
     ("action", "seen"),
     [
