@@ -505,11 +505,12 @@ def _read_expectation(table: Table, hosts: LabNames, nested: LabNames | None) ->
     values = {
         key: table.get(key) for key in ("within_s", "hold", "healthy", "state", "witness", "answered", *_OF_ONLINE)
     }
+    guest_nodes = () if nested is None else nested.nodes
     for key in _VM_LISTS:
         # A guest node is a VM, but it has no clients of its own.
-        known = tuple(vm for vm in vms if vm not in nodes or key not in ("served", "unserved"))
+        known = tuple(vm for vm in vms if vm not in guest_nodes or key not in ("served", "unserved"))
         values[key] = listed = table.get(key, choices=(*known, "all"))
-        if "all" in listed and len(listed) > 1:
+        if "all" in listed and len(listed) > 1 and "all" not in known:
             table.error(key, f"{key} combines 'all' with names", "use one or the other")
     for key in _NODE_LISTS:
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)

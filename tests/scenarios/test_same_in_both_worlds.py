@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from runs.verdict.records import FaultBegan, HistoryRecord
 from sim.scenario.lab import SimulatedScenarioLab
 from sim.scenario.run import run
 from sim.scenario.timing import corrected_result
+from tests.analysis.assess.designs import SHARE, design_text
 from tests.orchestrator.scenario.verdict import assert_passes
 from tests.support.hvc import Hvc
 
@@ -425,6 +427,20 @@ def test_vm_that_a_failure_leaves_offline_is_not_excused_like_one_that_an_operat
 ) -> None:
     verdict = simulated(f"lab = {{ nodes = 3, vms = 2 }}\nstep = [{', '.join(steps)}]\n{table}")
     assert [found.outcome for found in verdict.checks if found.name == check] == [outcome]
+
+
+@pytest.mark.parametrize("name", ["H2", "all"])
+def test_vm_that_is_named_like_a_host_or_a_keyword_can_be_expected_to_serve(name: str) -> None:
+    lab = design_text(["", ""], ["", ""], SHARE).replace('"V2"', f'"{name}"')
+    tables = re.sub(r"(?m)^(\[+)", r"\1lab.", lab)
+    verdict = simulated(f'step = [{{ expect = {{ within_s = 9, served = ["V1", "{name}"] }} }}]\n[lab]\n{tables}')
+    assert [check.outcome for check in verdict.checks if check.name == EXPECTED] == [PASSED]
+
+
+@pytest.mark.search
+def test_simulator_waits_for_a_lab_with_slow_heartbeats_to_form() -> None:
+    properties = "[properties]\nsame_subnet_threshold = 120\nsame_subnet_delay_ms = 2000"
+    assert run(parse("slow", design_text(["", ""], [""], SHARE, properties))).problem == ""
 
 
 def simulated(text: str) -> RunVerdict:

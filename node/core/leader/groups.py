@@ -304,7 +304,7 @@ class GroupPlanner:
     def _owner_wait_us(self, group: Group) -> int:
         """Return how long a group waits for its owner after the cluster has formed."""
         has_never_run = not group.fencing_token
-        if has_never_run and self._timing.group_wait:
+        if has_never_run:
             return max(self._timing.group_wait, FIRST_OWNER_WAIT_US)
         return self._timing.group_wait
 

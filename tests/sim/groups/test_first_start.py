@@ -11,10 +11,11 @@ from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, wait
 
 
+@pytest.mark.parametrize("delay_ms", [0, 1000])
 @pytest.mark.parametrize("owner_starts", [True, False])
-def test_new_vm_waits_for_a_late_owner_for_a_limited_time(owner_starts: bool) -> None:
+def test_new_vm_waits_for_a_late_owner_for_a_limited_time(owner_starts: bool, delay_ms: int) -> None:
     definition = Plan(nodes=3, vms=1).definition()
-    properties = replace(definition.properties, cluster_group_wait_delay_ms=1000)
+    properties = replace(definition.properties, cluster_group_wait_delay_ms=delay_ms)
     groups = (replace(definition.groups[0], owner=NodeId(1)),)
     world = CheckedWorld(replace(definition, properties=properties, groups=groups), 1)
     owner, *others = world.machines.values()
