@@ -30,6 +30,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EchoLab]:
         done = made.hvc("up", "--trust", "MOVES.toml")
         assert done.returncode == Exit.OK, done.stderr
         assert f"{made.address()}->7" in done.stdout
+        until(lambda: "B" in made.console())  # without a readiness probe, `up` does not wait for the guest to boot
         yield made
     finally:
         made.run("down", "--purge")
