@@ -109,7 +109,7 @@ class Online(Operation):
     name: _Name
     kind: _Kind = None
     reset_counts: Annotated[
-        bool, "Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do that."
+        bool, "Reset the counts of restarts and failovers of a group that is online. Windows Server cannot do that."
     ] = False
 
     SPEC = Spec("group", "online", {"name": "D1"}, lasts=True, on_bare_hosts=True)

@@ -156,14 +156,18 @@ class Attacker:
                 return
 
     async def _reset_failure_counts(self) -> None:
-        """Make the cluster forget the failures of the running groups that have restarted since the last call."""
+        """Make the cluster forget the failures of the running groups that have restarted since the last call.
+
+        Raises Failure if it refuses, since a later fault could then fail for an earlier one.
+        """
         for number, cluster in enumerate(self._clusters):
             for group in (await cluster.state()).cluster.groups:
                 has_restarted = self._reset_at.get(group.name, 1) != group.fencing_token
                 if has_restarted and group.desired_online and not group.paused:
                     self._reset_at[group.name] = group.fencing_token
                     reset = op.Online(group.name, "group", reset_counts=True)
-                    await self.perform(number, Submit(reset, retry=True))
+                    if refusal := await self.perform(number, Submit(reset, retry=True)):
+                        raise Failure(Exit.REFUSED, f"the failure counts of {group.name} were not reset: {refusal}")
 
     async def fail_back(self) -> None:
         """Move the hosts' groups back to where the run found them. If that fails, the run cannot pass."""

@@ -115,12 +115,16 @@ def is_free(port: int, address: str = LOOPBACK) -> bool:
     """
     with socket.socket(_family(address), socket.SOCK_STREAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((address, port))
-        except OSError as error:
-            if is_busy(error):
-                return False
-            raise
+        return _bind_if_free(probe, address, port)
+
+
+def _bind_if_free(probe: socket.socket, address: str, port: int) -> bool:
+    try:
+        probe.bind((address, port))
+    except OSError as error:
+        if is_busy(error):
+            return False
+        raise
     return True
 
 
@@ -133,13 +137,7 @@ def reserve(wanted: Iterable[int], address: str = LOOPBACK) -> contextlib.ExitSt
     with contextlib.ExitStack() as sockets:
         for port in sorted(wanted):  # of two callers that want the same ports, one gets all of them
             marker = sockets.enter_context(socket.socket(_family(address), socket.SOCK_DGRAM))
-            try:
-                marker.bind((address, port))
-            except OSError as error:
-                if is_busy(error):
-                    return None
-                raise
-            if not is_free(port, address):
+            if not _bind_if_free(marker, address, port) or not is_free(port, address):
                 return None
         return sockets.pop_all()
 

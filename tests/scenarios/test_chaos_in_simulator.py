@@ -339,6 +339,21 @@ def test_migration_that_outlasts_its_request_is_awaited_up_to_a_limit(
     assert (verdict.outcome, outcomes(verdict)[MAINTENANCE]) == (INCONCLUSIVE, "inconclusive")
 
 
+def test_run_is_inconclusive_if_the_failure_counts_cannot_be_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    perform = sim_chaos._AttackedCluster.perform
+
+    async def refuse_resets(cluster: sim_chaos._AttackedCluster, action: Action) -> Injection:
+        if action != Submit(op.Online("V1", "group", reset_counts=True), retry=True):
+            return await perform(cluster, action)
+        return Injection(changed=False, reply=lambda: RequestReply("refused"), other_side=())
+
+    monkeypatch.setattr(sim_chaos._AttackedCluster, "perform", refuse_resets)
+    lab = design(["", ""], [ON_H1], DISK, TWO_PATHS)
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001, kinds=("kill",), targets=("H1",)))
+    assert verdict.outcome == INCONCLUSIVE
+    assert "the failure counts of V1 were not reset" in verdict.problems[0].text
+
+
 @pytest.mark.parametrize(
     ("vms", "properties", "kind"),
     [

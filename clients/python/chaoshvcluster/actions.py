@@ -1325,7 +1325,7 @@ def online(
     Args:
         name: The name of a VM, another group or a resource (case-insensitive).
         kind: What the name means if both have it. Default: the group.
-        reset_counts: Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do
+        reset_counts: Reset the counts of restarts and failovers of a group that is online. Windows Server cannot do
             that.
         wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
             Default: wait until it ends.

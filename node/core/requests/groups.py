@@ -62,6 +62,9 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
     if is_group:
         group = database.groups[operation.name]
         require_not_held(cluster, group.name, lambda hold: online and hold.keeps_off)
+        if resets_counts and (not group.desired or group.power.paused):
+            text = f"{group.name} is stopped or paused, and a reset of its counts does not start it"
+            return refused("refused", text, "bring it online without that option")
         if online and group.power.paused and not group.leaves:
             return refuse_unmonitored(cluster, group) or done(f"{group.name} is resumed", SetPaused(group.name, False))
         opened = open_files(cluster, group) if online else ()

@@ -1641,7 +1641,7 @@ class Online(_message.Message):
     kind: _builtins.str
     """What the name means if both have it. Default: the group. One of: group, resource."""
     reset_counts: _builtins.bool
-    """Reset a group's counts of restarts and failovers even if it is online. Windows Server cannot do that."""
+    """Reset the counts of restarts and failovers of a group that is online. Windows Server cannot do that."""
     def __init__(
         self,
         *,

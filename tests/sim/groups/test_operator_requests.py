@@ -9,6 +9,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RuleKind
+from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, DrainStatus, GroupState, MoveKind, NodeId
 from model.history.facts import FactKind
 from model.values import replace
@@ -245,6 +246,16 @@ def test_running_group_keeps_its_failure_counts_unless_they_are_reset(reset_coun
             machine.break_vm("D1", "crash")
         wait(world, 20)
     assert leader(world).core.replica.database.groups["D1"].state is state
+
+
+def test_reset_of_failure_counts_is_refused_for_all_but_a_running_group() -> None:
+    world = lab(1, 2)
+    assert send_request(world, op.Offline("D1")).ok
+    for name, reason in (("D1", "does not start it"), (CORE_GROUP, "only the counts of a VM or role")):
+        reply = send_request(world, op.Online(name, reset_counts=True), seconds=2)
+        assert (reply.ok, reply.code) == (False, "refused")
+        assert reason in reply.text
+    assert leader(world).core.replica.database.groups["D1"].state is GroupState.OFFLINE
 
 
 @pytest.mark.conforms("failover-budget")
