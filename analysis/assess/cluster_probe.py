@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from model.cluster.definition import Role
-from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
+from model.cluster.resources import missing_resources
+from model.cluster.vocabulary import NO_NODE, GroupState, NodeId, ResourceState
 from node.core.database.records import Group
 from node.core.placement.placement import Candidates
-from node.core.status import shown_state
 from sim.scenario.cluster import SimulatedCluster
 from sim.world.machine import Machine
 
@@ -104,6 +104,11 @@ class ClusterProbe:
             if host is None and volume.lun in definition.luns and storage.space(volume.name).full:
                 detail = f"it is Paused-Critical because {volume.name} is full; a failover does not help"
                 return WhyDown(DownReason.SPACE, detail)
+        if group.state is GroupState.ONLINE:
+            states = _states(group, self.world.machines[group.owner])
+            for resource in missing_resources(definition.resources, states):
+                if states[resource.name] is ResourceState.FAILED:
+                    return WhyDown(DownReason.POLICY, f"its resource {resource.name!r} stays Failed")
         return why_unplaced(group, nodes, NO_NODE if host is None else host.node, leader.core.group_planner)
 
     def _owners_lack_disk(self, group: Role) -> bool:
@@ -124,5 +129,18 @@ def _online_groups(machine: Machine) -> Iterator[str]:
             yield name
     for name in sorted(machine.monitor.groups()):
         role = machine.core.replica.database.groups[name]
-        if shown_state(role) is GroupState.ONLINE:
+        missing = missing_resources(role.definition.resources, _states(role, machine))
+        if role.state is GroupState.ONLINE and not role.cannot_start and not missing:
             yield name
+
+
+def doomed_addresses(role: Group, host: Machine) -> list[str]:
+    """Return the IP addresses that are online only because their next health check has yet to find a lost network."""
+    online = {status.name for status in role.resources if status.state is ResourceState.ONLINE}
+    addresses = [resource for resource in role.definition.resources if resource.bus and resource.name in online]
+    return [address.name for address in addresses if host.core.interfaces.address_problem(address) is not None]
+
+
+def _states(role: Group, host: Machine) -> dict[str, ResourceState]:
+    states = {status.name: status.state for status in role.resources}
+    return states | dict.fromkeys(doomed_addresses(role, host), ResourceState.FAILED)

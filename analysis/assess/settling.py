@@ -37,7 +37,7 @@ from node.core.status import shown_state
 from sim.scenario.cluster import OneCluster, TwoClusters
 from sim.world.machine import Machine
 
-from .cluster_probe import ClusterProbe
+from .cluster_probe import ClusterProbe, doomed_addresses
 
 STEP_US: Final = US_PER_S // 2
 HORIZON_US: Final = 15 * 60 * US_PER_S
@@ -282,8 +282,13 @@ def _tries_again_soon(leader: Machine, groups: Sequence[Group], probe: ClusterPr
 
 
 def _changing(group: Group, probe: ClusterProbe) -> bool:
-    """Return True if a group moves, stops or starts. A start on a node that has no path at all waits forever."""
+    """Return True if a group moves, stops or starts, or is about to lose an IP address.
+
+    A start on a node that has no path at all waits forever.
+    """
     if group.moving_to != NO_NODE or (group.runs and group.leaves):
+        return True
+    if group.state is GroupState.ONLINE and doomed_addresses(group, probe.world.machines[group.owner]):
         return True
     if shown_state(group) is not GroupState.PENDING:
         return False

@@ -8,16 +8,17 @@ reference.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum
+from functools import cache
 from typing import Final
 
 from model.values import Value
 
 from .addresses import is_loopback
-from .dependencies import NO_DEPENDENCIES, Expression, ExpressionError, find_cycle, parse, resource_names
+from .dependencies import NO_DEPENDENCIES, Expression, ExpressionError, find_cycle, is_satisfied, parse, resource_names
 from .policy import RestartAction
-from .vocabulary import LunId
+from .vocabulary import LunId, ResourceState
 
 PHYSICAL_DISK: Final = "Physical Disk"
 VIRTUAL_MACHINE: Final = "Virtual Machine"
@@ -65,6 +66,11 @@ class ResourcePolicy(Value):
     looks_alive_poll_interval_ms: int = 5_000
     is_alive_poll_interval_ms: int = 60_000
 
+    @property
+    def affects_group(self) -> bool:
+        """Whether the whole group fails once the resource has used up its restarts."""
+        return self.restart_action is RestartAction.RESTART_NOTIFY
+
 
 class ResourceDefinition(Value):
     """A resource. `depends` is a dependency expression over the resources of its group, or ""."""
@@ -105,6 +111,12 @@ class ResourceDefinition(Value):
     def can_collide(self) -> bool:
         """Whether two instances on one machine may need the same port, file or lock."""
         return self.runs_program or dict(self.properties).get("port", "0") != "0"
+
+    @property
+    def check_interval_ms(self) -> int:
+        """How long a failure can go unnoticed. Only a script's two health checks differ."""
+        thorough_ms = self.policy.is_alive_poll_interval_ms
+        return thorough_ms if self.type == SCRIPT else min(thorough_ms, self.policy.looks_alive_poll_interval_ms)
 
     def runs_like(self, other: ResourceDefinition) -> bool:
         """Return True if the resource monitor does the same for both, so that a change needs no restart."""
@@ -149,6 +161,36 @@ After a POST there, a role's service returns only what its LUN has.
 def disk_name(lun: LunId) -> str:
     """Return the name of the Physical Disk resource for a LUN."""
     return f"Cluster Disk {lun}"
+
+
+def missing_resources(
+    resources: Sequence[ResourceDefinition], states: Mapping[str, ResourceState]
+) -> list[ResourceDefinition]:
+    """Return the resources of a role that do not work, apart from those that it can do without.
+
+    It can do without a provider whose dependents stay online, as they do with "[A] OR [B]". That does not hold for a
+    failed one whose policy can fail the whole group.
+    """
+    by_name = {resource.name: resource for resource in resources}
+
+    @cache
+    def works(name: str) -> bool:
+        if name not in by_name:  # the role's disk
+            return True
+        needs = by_name[name].needs()
+        providers = [provider for provider in resource_names(needs) if works(provider)]
+        return states.get(name) is ResourceState.ONLINE and is_satisfied(needs, providers)
+
+    @cache
+    def is_missing(name: str) -> bool:
+        if works(name):
+            return False
+        if states.get(name) is ResourceState.FAILED and by_name[name].policy.affects_group:
+            return True
+        dependents = [other.name for other in resources if name in resource_names(other.needs())]
+        return not dependents or any(map(is_missing, dependents))
+
+    return [resource for resource in resources if is_missing(resource.name)]
 
 
 def resource_problems(lun: LunId, resources: Sequence[ResourceDefinition]) -> list[tuple[int, str, str]]:

@@ -138,7 +138,9 @@ class GroupClients(FollowedGroups):
 
     def _why_unserved(self, key: str) -> str:
         assert self._snapshot is not None, "clients start with a snapshot"
-        return self._snapshot.why_unserved(self.groups[key].role.name)
+        group = self.groups[key]
+        name = group.role.name
+        return self._snapshot.why_unserved(name) or group.failed_provider(self._snapshot.group(name))
 
     def endpoints(self) -> Iterator[tuple[str, str]]:
         """Yield the name and HOST:PORT of each VM and role. Guests and floating addresses are named "NAME:PORT"."""

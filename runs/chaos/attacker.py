@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
+from model.cluster.definition import Role
+from model.cluster.resources import IP_ADDRESS, missing_resources
 from model.cluster.vocabulary import US_PER_S, DrainStatus, GroupState, NodeStatus, ResourceState
 from model.errors import Exit, Failure
 from model.formats.wording import format_seconds, listed
@@ -485,6 +487,7 @@ class Attacker:
                 state = await cluster.state(clients=True)
                 problems += [problem.text for problem in health.problems(state)]
                 await self._retry_witness(cluster, state)
+                await self._retry_spare_addresses(cluster, state)
                 problems += await self._start_manual_groups(cluster, state)
                 await self._end_quarantine(cluster, state)
                 if as_operator:
@@ -545,12 +548,36 @@ class Attacker:
             await _try_once(cluster, op.Online(witness.resource_name))
             self._recorder.note("this run brought the witness online without waiting for WitnessRestartInterval")
 
+    async def _retry_spare_addresses(self, cluster: ChaosCluster, state: health.LabState) -> None:
+        """Bring the failed IP addresses online that their roles can do without. The cluster itself waits an hour."""
+        for role in state.cluster.definition.groups:
+            group = state.cluster.group(role.name)
+            states = {resource.name: resource.state for resource in (() if group is None else group.resources)}
+            if missing_resources(role.resources, states):
+                continue
+            for name in _addresses_without_failover(role):
+                if states[name] is ResourceState.FAILED:
+                    await _try_once(cluster, op.Online(name, "resource"))
+                    self._recorder.note(f"{role.name} ran without {name!r}, which this run brought online again")
+
     def _schedule_recovery(self) -> None:
-        """Record the retry of the witness whether or not it is needed now, because a replay may need it."""
+        """Record the retries of resources whether or not they are needed now, because a replay may need them."""
+        retries = []
         if (witness := self._clusters[0].definition.file_witness) is not None:
+            retries.append(op.Online(witness.resource_name))
+        for cluster in self._clusters:
+            for role in cluster.definition.groups:
+                retries += [op.Online(name, "resource") for name in _addresses_without_failover(role)]
+        if retries:
             self._schedule.wait(self.detection_s)
-            self._schedule.action(Submit(op.Online(witness.resource_name), retry=True))
+        for retry in retries:
+            self._schedule.action(Submit(retry, retry=True))
         self._schedule.expect(self._recovery_s, healthy=True)
+
+
+def _addresses_without_failover(role: Role) -> list[str]:
+    """Return the IP addresses of a role that stay Failed, instead of failing the role over."""
+    return [found.name for found in role.resources if found.type == IP_ADDRESS and not found.policy.affects_group]
 
 
 async def _try_once(cluster: ChaosCluster, operation: op.Operation) -> None:

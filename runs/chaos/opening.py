@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from model import operations as op
+from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.wording import format_seconds, listed
 from model.scenario.actions import Action, Submit, describe_action
@@ -132,16 +133,28 @@ class Opening:
                 return []
         else:
             expected_s = failure.downtime_s * self._hosts.definition.properties.time_scale + MARGIN_S
-            await self._hold(recorder.default_limit_s(expected_s))
+            await self._hold(self._address_check_s() + recorder.default_limit_s(expected_s))
         if self._stop.is_set():
             return []
         down = await recorder.until_served(MARGIN_S)
         self._schedule.expect(MARGIN_S, served=tuple(stats.vm for stats in recorder.timeline.expected_clients()))
         down += recorder.timeline.left_offline()
+        for group in (await self._hosts.state()).cluster.groups:  # a built-in client needs no address of the role
+            if (followed := recorder.group(group.name)) is not None and followed.failed_provider(group):
+                down.append(followed.client)
+        down = list(dict.fromkeys(down))
         if down:
             recorder.say(f"  still down: {listed(down)}")
             await recorder.explain(down[0])  # now, because the repair removes the cause
-        return list(dict.fromkeys(down))
+        return down
+
+    def _address_check_s(self) -> float:
+        """Return how long the IP addresses of roles may take to notice a lost network."""
+        definition = self._hosts.definition
+        intervals_ms = [0]
+        for role in definition.groups:
+            intervals_ms += [resource.check_interval_ms for resource in role.resources if resource.bus]
+        return definition.timing().of_ms(max(intervals_ms)) / US_PER_S
 
     async def _hold(self, seconds: float) -> None:
         """Wait for the whole time, because a VM can run on for a while before a failure stops it."""

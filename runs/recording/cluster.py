@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from model.cluster.resources import SCRIPT, ResourceDefinition
+from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.links.table import LinkRule
 from model.status.cluster_view import ClusterView
@@ -47,13 +47,9 @@ class RecordedCluster:
         return self._view.run(group)
 
     def check_interval_s(self, resource: ResourceDefinition) -> float:
-        """Return how long a failure of a resource can go unnoticed. Both checks of a process are the same."""
+        """Return how long a failure of a resource can go unnoticed."""
         assert self._view is not None, "a group has a client only after a poll"
-        policy = resource.policy
-        interval_ms = policy.is_alive_poll_interval_ms
-        if resource.type != SCRIPT:
-            interval_ms = min(interval_ms, policy.looks_alive_poll_interval_ms)
-        return self._view.definition.timing().of_ms(interval_ms) / US_PER_S
+        return self._view.definition.timing().of_ms(resource.check_interval_ms) / US_PER_S
 
     def _record_condition(
         self, lab: LabState, link_faults: Sequence[LinkRule], extra_s: Callable[[str], float]

@@ -7,7 +7,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from model.cluster.definition import ClusterDefinition, Role
-from model.cluster.vocabulary import GroupState
+from model.cluster.resources import missing_resources
+from model.cluster.vocabulary import GroupState, ResourceState
 from model.status.cluster_view import ClusterView
 from model.status.view import GroupView
 from runs.verdict.records import ClientKind
@@ -55,6 +56,17 @@ class FollowedGroup:
         """Return the role's programs and generic services that an operator has taken offline."""
         stopped = {resource.name for resource in (() if group is None else group.resources) if resource.stopped}
         return [found.name for found in self.role.resources if found.is_application and found.name in stopped]
+
+    def failed_provider(self, group: GroupView | None) -> str:
+        """Describe a failed resource that the role needs, such as its only IP Address, or return "".
+
+        `ProgramRecords` follows the role's programs.
+        """
+        states = {resource.name: resource.state for resource in (() if group is None else group.resources)}
+        for resource in missing_resources(self.role.resources, states):
+            if states.get(resource.name) is ResourceState.FAILED and not resource.is_application:
+                return f"its resource {resource.name!r} has failed"
+        return ""
 
     def is_wanted(self, group: GroupView) -> bool:
         """Return False if an operator keeps the group from serving its client."""

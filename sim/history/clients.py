@@ -191,7 +191,8 @@ class RecordedClients(FollowedGroups, ClientListener):
         self._states_due_s = now_s + STATE_INTERVAL_S
         for group in self.groups.values():
             if _takes_no_requests(group.role):
-                error = served.why_unserved(cluster, {}, group.role.name)
+                name = group.role.name
+                error = served.why_unserved(cluster, {}, name) or group.failed_provider(cluster.group(name))
                 outcome = rec.RequestOutcome.FAILED if error else rec.RequestOutcome.ACKNOWLEDGED
                 self._history.add(rec.RequestEnded(group.client, now_s, outcome, error=error, at_s=now_s))
 

@@ -35,7 +35,7 @@ from runs.verdict.report import context_lines, note_lines
 from sim.scenario import chaos as sim_chaos
 from sim.scenario.chaos import run_chaos
 from sim.scenario.run import run
-from tests.analysis.assess.designs import DISK, SHARE, design, design_text
+from tests.analysis.assess.designs import DISK, SHARE, design, design_text, result_of
 from tests.repo.tree import ROOT
 
 
@@ -337,6 +337,55 @@ def test_migration_that_outlasts_its_request_is_awaited_up_to_a_limit(
     monkeypatch.setattr(attacker, "MAX_MOVE_S", 1.0)
     verdict = simulated_chaos(slow_migrations, plan)
     assert (verdict.outcome, outcomes(verdict)[MAINTENANCE]) == (INCONCLUSIVE, "inconclusive")
+
+
+def with_two_addresses(depends: str, policy: str) -> str:
+    """Return a lab file whose role has an IP Address on each of two networks."""
+    tables = [DISK, TWO_PATHS, '[[group]]\nname = "Db"\nlun = 4']
+    tables.append(f'[[group.resource]]\nname = "SQL"\ntype = "Database"\ndepends = "{depends}"')
+    for n in (1, 2):
+        properties = f'properties = {{ address = "192.0.2.{n}", network = "M{n}" }}'
+        tables.append(f'[[group.resource]]\nname = "I{n}"\ntype = "IP Address"\n{properties}\n{policy}')
+    tables += [f'[[cluster_network]]\nname = "M{n}"' for n in (1, 2)]
+    return design_text(["", ""], [ON_H1], *tables).replace("lun = [", 'lun = [{ id = 4, size = "64 MiB" }, ')
+
+
+NO_FAILOVER = 'restart_action = "restart-no-notify"'
+RARE_CHECKS = "looks_alive_poll_interval_ms = 120000\nis_alive_poll_interval_ms = 120000"
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("policy", [NO_FAILOVER, 'restart_action = "dont-restart"'])
+def test_role_that_needs_only_one_of_two_addresses_survives_the_loss_of_a_network(policy: str) -> None:
+    text = with_two_addresses("[I1] OR [I2]", policy)
+    verdict = simulated_chaos(parse("lab", text).lab, replace(SHORT, seconds=600))
+    assert verdict.problems == []
+    assert any("Db ran without" in line for line in note_lines(verdict))
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    ("depends", "policy"),
+    [
+        ("[I1] AND [I2]", NO_FAILOVER),
+        ("[I2]", NO_FAILOVER),
+        ("[I1] OR [I2]", ""),
+        ("[I1] AND [I2]", RARE_CHECKS),
+        ("[I1] AND [I2]", f"{NO_FAILOVER}\n{RARE_CHECKS}"),
+    ],
+    ids=["needs both", "no other stands in", "fails its group", "rare checks", "rare checks without a failover"],
+)
+def test_role_that_needs_an_address_does_not_survive_the_loss_of_its_network(depends: str, policy: str) -> None:
+    verdict = simulated_chaos(parse("lab", with_two_addresses(depends, policy)).lab, SHORT)
+    assert outcomes(verdict) == {SURVIVES: "failed"}
+    weaknesses = [tried for tried in verdict.timeline.tried_failures if tried.name.startswith("network")]
+    assert [tried.down for tried in weaknesses] == [("Db",), ("Db",)]
+
+
+def test_address_that_is_checked_less_often_than_assess_simulates_is_lost_with_its_network() -> None:
+    hourly = f"{NO_FAILOVER}\n{RARE_CHECKS.replace('120000', '3600000')}"
+    result = result_of(parse("lab", with_two_addresses("[I1] AND [I2]", hourly)).lab, "network M1")
+    assert [(vm.name, vm.detail) for vm in result.worst.vms] == [("Db", "its resource 'I1' stays Failed")]
 
 
 def test_run_is_inconclusive_if_the_failure_counts_cannot_be_reset(monkeypatch: pytest.MonkeyPatch) -> None:
