@@ -5,9 +5,10 @@ Source: Microsoft's Failover Clustering blog, "Configuring How VMs Are Moved whe
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
-from .definition import Role
+from .definition import ClusterDefinition, Role
 from .policy import Policy
 from .properties import Properties
 from .vocabulary import US_PER_S, MoveKind
@@ -36,3 +37,13 @@ def failing_back_by(policy: Policy, properties: Properties) -> MoveKind:
 def saving_us(definition: Role, time_scale: float) -> int:
     """Return the scaled time to save or restore a VM's memory, at least 1 microsecond."""
     return max(1, int(definition.vm.memory_mb * time_scale * US_PER_S / SAVED_MB_PER_S))
+
+
+def longest_quick_move_us(groups: Iterable[Role], time_scale: float) -> int:
+    """Return the scaled time to save and restore the largest of these VMs. Limits on operations must allow for it."""
+    return 2 * max((saving_us(group, time_scale) for group in groups if not group.resources), default=0)
+
+
+def longest_quick_move_s(cluster: ClusterDefinition) -> float:
+    """Return `longest_quick_move_us` for a whole cluster, in seconds."""
+    return longest_quick_move_us(cluster.groups, cluster.properties.time_scale) / US_PER_S

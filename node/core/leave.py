@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from model.cluster.force_epochs import epoch_of, format_epoch
+from model.cluster.move_types import longest_quick_move_us
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.cluster.votes import Voter, needs_witness
 from model.history.fact_codes import FactCode
@@ -102,7 +103,8 @@ class Leaving:
     def begin(self, now: Instant, ticket: int) -> None:
         """Start a graceful stop that the leader has approved."""
         self.ticket = ticket
-        self._until = Instant(now + self._timing.request_timeout)
+        own = [group.definition for group in self._replica.database.owned_by(self._me)]
+        self._until = Instant(now + self._timing.request_timeout + longest_quick_move_us(own, self._timing.scale))
         self._out.fact(FactKind.NODE_LEAVING, "an operator is stopping it; its groups will move first", node=self._me)
 
     def shut_down(self, now: Instant, ticket: int, limit_us: int, *, service_only: bool) -> None:

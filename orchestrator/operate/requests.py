@@ -13,6 +13,7 @@ from typing import Final
 
 from hvcluster.v1 import node_pb2
 from model.cluster.creation import ALL_WIPED, NO_CLUSTER, REBUILD_REMEDY
+from model.cluster.move_types import longest_quick_move_s
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats.wording import without_clause
@@ -52,9 +53,14 @@ class OutgoingRequest:
         self.notes: tuple[str, ...] = ()
         """The notes of the latest reply, which are values of `ReplyNote`."""
 
-    async def result(self, timeout_s: float = REQUEST_S) -> str:
+    @property
+    def _usual_s(self) -> float:
+        """The time limit for a result. An operation may have to save and restore a VM."""
+        return REQUEST_S + longest_quick_move_s(self._observer.driver.definition)
+
+    async def result(self, timeout_s: float | None = None) -> str:
         """Return the text of the result. Raises Failure; its status is TIMEOUT if the outcome is unknown."""
-        return (await self._repeat(timeout_s, early=False)).text
+        return (await self._repeat(self._usual_s if timeout_s is None else timeout_s, early=False)).text
 
     async def started(self, wait_s: float | None = None) -> str | None:
         """Return None once a lasting operation has started, or the text of the result if it has one by then.
@@ -64,7 +70,7 @@ class OutgoingRequest:
         reply = await self._repeat(REQUEST_S if wait_s is None else max(wait_s, START_S), early=True)
         return None if reply.code == STARTED else reply.text
 
-    async def within(self, wait_s: float | None, timeout_s: float = REQUEST_S) -> str | None:
+    async def within(self, wait_s: float | None, timeout_s: float | None = None) -> str | None:
         """Like `result`, but return None if the operation continues after `wait_s`. A refusal is always raised."""
         if wait_s is None:
             return await self.result(timeout_s)
@@ -80,7 +86,7 @@ class OutgoingRequest:
 
     async def once(self) -> str:
         """Make one attempt at `via`, and return the text of the result. Raises Failure with the code of the reply."""
-        return _raise_if_refused(await self._attempt(REQUEST_S, at=self._via)).text
+        return _raise_if_refused(await self._attempt(self._usual_s, at=self._via)).text
 
     async def _repeat(self, timeout_s: float, *, early: bool) -> node_pb2.OperatorReply:
         self._message.early = early
@@ -92,7 +98,8 @@ class OutgoingRequest:
         end = loop.time() + timeout_s
         is_local = bool(self._operation.SPEC.receiver)  # no record tells whether the receiver has executed it
         while True:
-            reply = await self._attempt(min(max(end - loop.time(), POLL_S), REQUEST_S), self._via if is_local else None)
+            attempt_s = min(max(end - loop.time(), POLL_S), self._usual_s if is_local else REQUEST_S)
+            reply = await self._attempt(attempt_s, self._via if is_local else None)
             is_unknown = self._may_have_taken_effect and not is_local
             if reply.code not in (_NOT_DECIDED | {"interrupted", "restarted"} if is_local else _REPEATED):
                 return _raise_if_refused(reply)

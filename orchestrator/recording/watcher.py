@@ -15,7 +15,7 @@ from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
 from model.scenario.actions import Submit, describe_action
-from model.scenario.faults import BreakVm, CutGuestPower, KillProcess
+from model.scenario.faults import BreakVm, CutGuestPower, FaultImpact, KillProcess
 from model.status.view import InjectedFaultView
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
@@ -51,6 +51,7 @@ class FaultWatcher:
         self._ended_us: dict[str, int] = {}  # by the text of the fault
         self._instances: dict[str, str] = {}
         self._known_resets: set[tuple[str, str]] = set()
+        self._known_moves = 0
         self._known_vm_faults: set[InjectedFaultView] = set()
         self._seen_nodes: set[tuple[int, NodeId]] = set()  # with the numbers of their clusters
         self._polling = asyncio.Lock()
@@ -115,6 +116,7 @@ class FaultWatcher:
             visible = {fault.text: fault for fault in self._visible(members)}
             await self._begin_missed_restarts(members)
             self._begin_power_cut()
+            self._record_moves()
             self._record_vm_faults()
             new = [fault for text, fault in visible.items() if text not in self._active]
             for text, (_, fault) in list(self._active.items()):
@@ -200,6 +202,22 @@ class FaultWatcher:
         cut = VisibleFault.of(self._hosts, CutGuestPower(reset))
         if reset and self._has_other_source and cut.text not in self._active:
             self._begin(cut)
+
+    def _record_moves(self) -> None:
+        """Record the moves that have stopped a VM or role, such as a quick migration, since they explain its gap."""
+        moves = self._recorder.timeline.interrupting_moves[self._known_moves :]
+        self._known_moves += len(moves)
+        for name, wall_us in moves if self._has_other_source else ():
+            group = self._recorder.group(name)
+            if group is None or wall_us < self._began_us:
+                continue
+            text = f"move {name}"
+            age_s = max(0, wall_clock_us() - wall_us) / US_PER_S
+            self._recorder.say(text, age_s)
+            fault = self._recorder.begin_fault(
+                op.Move.NAME, text, FaultImpact.LASTING, client=group.client, age_s=age_s
+            )
+            self._recorder.end_fault(fault, age_s=age_s)
 
     def _record_vm_faults(self) -> None:
         """Record what other programs have injected into VMs."""

@@ -129,17 +129,15 @@ def _stop_ms(role: Role) -> int:
     return sum(resource.policy.pending_timeout_ms for resource in role.resources if resource.runs_program)
 
 
-def _making_way_us(cluster: ClusterView) -> dict[str, int]:
-    """Return how long it takes to save each VM that the cluster is stopping while another group waits for a host."""
-    if all(group.problem is None for group in cluster.groups):
-        return {}
+def _saving_us(cluster: ClusterView) -> dict[str, int]:
+    """Return how long it takes to save each VM that is saved, or that stops for anything but a live migration."""
     times_us = {}
     for role in cluster.definition.groups:
         group = cluster.group(role.name)
-        if group is None or role.resources or not group.desired_online:
+        if group is None or role.resources or group.move_type == "live":
             continue
         run = cluster.run(group)
-        if run is not None and run.phase is RunPhase.STOPPING:
+        if group.saved or (run is not None and run.phase is RunPhase.STOPPING):
             times_us[role.name] = saving_us(role, cluster.properties.time_scale)
     return times_us
 
@@ -152,7 +150,9 @@ class GroupConditions:
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
         self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
-        self._making_way_us = _making_way_us(cluster)
+        self._saving_us = _saving_us(cluster)
+        leaving = [group.name for group in cluster.groups if group.desired_online]
+        self._making_way_us = max((self._saving_us.get(name, 0) for name in leaving), default=0)
         volumes = () if cluster.best is None else cluster.best.volumes
         self._coordinators = {volume.lun: volume.coordinator for volume in volumes if volume.coordinator}
         self._offline_luns = {volume.lun for volume in volumes if volume.resource is ResourceState.OFFLINE}
@@ -162,9 +162,10 @@ class GroupConditions:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
         role = followed.role
         coordinators = {self._coordinators[lun] for lun in role.luns if lun in self._coordinators}
+        room_us = 0 if group.problem is None else self._making_way_us  # it may wait for another VM to be saved
         return GroupCondition(
             host=self._cluster.node_name(group.owner) if group.owner else "",
-            allowed_s=round(self._allowed_s(role, group.policy) + self._displacement_us(group) / US_PER_S + extra_s, 1),
+            allowed_s=round(self._allowed_s(role, group.policy) + room_us / US_PER_S + extra_s, 1),
             wanted=followed.is_wanted(group),
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
@@ -173,13 +174,8 @@ class GroupConditions:
             coordinators=tuple(map(self._cluster.node_name, sorted(coordinators))),
             fencing_token=group.fencing_token,
             left_offline=group.left_offline,
+            saving_s=round(2 * self._saving_us.get(group.name, 0) / US_PER_S, 1),
         )
-
-    def _displacement_us(self, group: GroupView) -> int:
-        """Return the time to save and restore a VM that makes way, or for which a group waits for such a VM."""
-        if group.name in self._making_way_us:
-            return 2 * self._making_way_us[group.name]
-        return 0 if group.problem is None else max(self._making_way_us.values(), default=0)
 
     def _failback_us(self, role: Role, policy: Policy) -> int:
         kind = possible_move(self._cluster, failing_back_by(policy, self._properties))

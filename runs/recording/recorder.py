@@ -353,6 +353,15 @@ class Recorder(ABC):
         await self.poll()  # the new owners must be known before the lost host returns
         return True
 
+    def restoring_limit_s(self) -> float:
+        """Return how long to wait for the VMs that are being saved or restored, or 0 if there is none."""
+        saving_s = max(map(self._saving_s, self.timeline.clients), default=0.0)
+        return saving_s and saving_s + self.default_limit_s(0.0)
+
+    def _saving_s(self, client: str) -> float:
+        cluster = self.timeline.cluster_of(client)
+        return 0.0 if cluster is None else cluster.saving_s.get(client, 0.0)
+
     async def until_served(self, limit_s: float) -> list[str]:
         """Wait until each client has a new write acknowledged, or if it does not write, a new reply.
 
@@ -367,7 +376,8 @@ class Recorder(ABC):
                 wait.reason = summarize(errors, limit=3)
                 overdue = {owed.client for owed in self.pending_failovers() if self._is_hopeless(owed)}
                 interval_s = max(self.timeline.clients[name].interval_s for name in unserved)
-                if overdue.issuperset(unserved) or self.clock.now_s() - began_s >= limit_s + interval_s:
+                extra_s = interval_s + max(map(self._saving_s, unserved))
+                if overdue.issuperset(unserved) or self.clock.now_s() - began_s >= limit_s + extra_s:
                     return unserved
                 await self.clock.sleep(TICK_S)
         # A client can be served before the new owner, or the return of quorum, was observed.

@@ -44,7 +44,7 @@ async def end_steps(
         await _until_failed_over(recorder)
     repaired_s = clock.now_s()
     max_recovery_s = None if criteria is None else criteria.max_recovery_s
-    problem = await runner.recover(max_recovery_s or 0.0)
+    problem = await runner.recover(max_recovery_s or recorder.restoring_limit_s())
     await watch()
     for text in chain.from_iterable(runner.not_recovered.values()):
         recorder.note(f"the lab has not fully recovered: {text}")

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
 from model import operations as op
+from model.cluster.move_types import longest_quick_move_us
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.formats.wording import listed
@@ -74,6 +75,7 @@ class ScenarioRunner:
         self._scenario = scenario
         self._guest_nodes = [] if scenario.nested is None else [node.name for node in scenario.nested.nodes]
         self._lab = lab
+        self._saving_s = math.ceil(longest_quick_move_us(scenario.definition.groups, lab.time_scale) / US_PER_S)
         self._remembered = Observation()
         self._replies = ExpectedReplies()
         self._moves = RequestedMoves()
@@ -98,7 +100,7 @@ class ScenarioRunner:
                 return self._replies.problem() or problem
             if check_programs is not None and (groups := self._online_before_repair(number)):
                 await check_programs(groups)
-        end_us = self._now_us() + LAST_REPLIES_S * US_PER_S
+        end_us = self._now_us() + (LAST_REPLIES_S + self._saving_s) * US_PER_S
         while self._replies.unanswered() and not self._replies.problem() and self._now_us() < end_us:
             await self._lab.clock.sleep(self._lab.poll_s)
         return self._replies.problem(final=True)

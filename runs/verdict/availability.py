@@ -300,8 +300,8 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     """Return the periods in which faults can explain this gap of a client."""
     cluster = timeline.cluster_of(client)
     assert cluster is not None, "the group was observed"
-    allowed_s = cluster.longest_allowed_s[client]
-    failback_s = cluster.conditions[client].failback_s
+    saving_s = max((condition.saving_s for condition in cluster.conditions_during(client, gap)), default=0.0)
+    allowed_s = cluster.longest_allowed_s[client] + saving_s
     blocked = [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
     failovers = [failover for failover in cluster.failovers if failover.client == client]
     periods = [period for period in blocked if _is_late_effect(timeline, period.begin_s)]
@@ -310,7 +310,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
         if is_harmless or fault.refused or not timeline.can_cause(began, client, gap):
             continue
-        reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s + failback_s))
+        reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s
         if began.impact is FaultImpact.LASTING:
             periods.append(reach)

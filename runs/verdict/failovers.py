@@ -78,6 +78,8 @@ class FailoverTracker:
         self.first_conditions: dict[str, GroupCondition] = {}
         self.longest_allowed_s: dict[str, float] = {}
         """For each client, the longest time that a failover was ever allowed. An operator may change the timing."""
+        self.saving_s: dict[str, float] = {}
+        """The `saving_s` of each client whose VM was saved, until it serves again."""
         self.used_luns: defaultdict[str, set[int]] = defaultdict(set)
         """For each client, the LUNs on which its group has had a disk."""
         self.failovers: list[OwedFailover] = []
@@ -106,6 +108,8 @@ class FailoverTracker:
 
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
+        if client in self.conditions and not self.conditions[client].saving_s:
+            self.saving_s.pop(client, None)
         if client in self.pending and self.pending[client].new_host:
             self._end(client, at_s, FailoverEnding.SERVED)
 
@@ -136,6 +140,8 @@ class FailoverTracker:
         self._follow_freezes(seen)
         for client, condition in seen.groups.items():
             self._changes[client].append((seen.at_s, condition))
+            if condition.saving_s:
+                self.saving_s[client] = condition.saving_s
         earlier = self.conditions
         self.conditions = earlier | seen.groups
         self.first_conditions = seen.groups | self.first_conditions
@@ -189,7 +195,8 @@ class FailoverTracker:
 
     def _follow(self, failover: OwedFailover, seen: ClusterObserved) -> None:
         condition = self.conditions[failover.client]
-        failover.allowed_s = max(failover.allowed_s, condition.allowed_s)  # an operator may have raised a period
+        # An operator may have raised a period, or the VM may be saved on its way.
+        failover.allowed_s = max(failover.allowed_s, condition.allowed_s + self.saving_s.get(failover.client, 0.0))
         # A guest node can fail, lose its group and return between two observations.
         has_left = bool(failover.new_host) or not (failover.displaced or condition.host in ("", failover.host))
         if failover.host not in seen.lost and not has_left:

@@ -424,6 +424,7 @@ class GroupCondition(Value, omit_defaults=True):
         coordinators: The hosts that coordinate its shared volumes.
         fencing_token: It changes whenever the cluster starts the group.
         left_offline: A failure has stopped it, and it does not start by itself.
+        saving_s: How long it takes to save and restore its memory, while it is being saved or is saved.
     """
 
     host: str
@@ -436,6 +437,7 @@ class GroupCondition(Value, omit_defaults=True):
     coordinators: tuple[str, ...] = ()
     fencing_token: int = 0
     left_offline: bool = False
+    saving_s: float = 0.0
 
 
 class ClusterObserved(_Record):

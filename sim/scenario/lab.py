@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from itertools import chain
 from typing import Final
 
+from model.cluster.move_types import longest_quick_move_s
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.embedded import at_time_scale
@@ -29,7 +30,7 @@ from .cluster import SimulatedCluster, simulated_lab, start_delay_s
 
 POLL_US: Final = US_PER_S // 4
 OPERATION_TIMEOUT_S: Final = 600
-"""How long a step waits for a stop or a step with `retry` to finish."""
+"""How long a step waits for a stop or a step with `retry` to finish, apart from saving and restoring a VM."""
 MAX_INTERVAL_S: Final = 3600
 """A disk that fills with writes this rare is simply too small."""
 
@@ -148,8 +149,9 @@ class SimulatedScenarioLab:
     def _wait_for_operations(self, action: Action | None) -> None:
         if self._scenario.timed:  # it must replay its history exactly
             return
-        if awaited := self._while(lambda: self.world.waits_for(action), self._deadline(OPERATION_TIMEOUT_S)):
-            raise Failure(Exit.NOT_FOUND, f"timed out after {OPERATION_TIMEOUT_S} s waiting for {awaited}")
+        limit_s = OPERATION_TIMEOUT_S + longest_quick_move_s(self.world.hosts.world.definition) / self.time_scale
+        if awaited := self._while(lambda: self.world.waits_for(action), self._deadline(limit_s)):
+            raise Failure(Exit.NOT_FOUND, f"timed out after {limit_s:.0f} s waiting for {awaited}")
 
     async def observe(self, expect: Expectation | None = None) -> Observation:
         seen = self.world.observe(expect)

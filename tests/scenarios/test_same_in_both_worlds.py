@@ -180,6 +180,16 @@ async def test_scenario_passes_on_processes(steps: str, tmp_path: Path) -> None:
     await assert_passes(scenario(steps), tmp_path)
 
 
+@pytest.mark.search
+@pytest.mark.parametrize("step", ['do = "stop", name = "HyperV-1"', 'do = "move", vm = "D1", type = "quick"'])
+def test_operation_may_take_as_long_as_saving_a_vm_does(step: str) -> None:
+    lab = 'lab = { nodes = 3, vms = 1, owners = [1], vm.D1 = { memory_mb = 65536, default_move_type = "quick" } }'
+    verdict = run(parse("large", f'why = "test"\n{lab}\nstep = [{{ {step} }}]'), with_verdict=True).verdict
+    assert verdict is not None
+    assert verdict.problems == []
+    assert verdict.timeline.clients["D1"].gaps[-1].seconds > 1300
+
+
 def test_fault_that_lasts_is_recorded_once_and_until_its_repair() -> None:
     steps = """
         { do = "mask_lun", lun = 1, wait_s = 20 },
@@ -329,6 +339,15 @@ FILES = {
         step = [
             { do = "add_vm", name = "W", expect = { within_s = 60, answered = true, healthy = true } },
             { do = "remove_vm", name = "W", force = true, expect = { within_s = 60, answered = true } },
+        ]
+    """,
+    "large VM has the time to be saved and restored": """
+        lab = { nodes = 3, vms = 1, owners = [1], vm.D1 = { memory_mb = 8192, default_move_type = "quick" } }
+        step = [
+            { do = "move", vm = "D1", to = "HyperV-2", type = "quick", expect = { within_s = 200, answered = true } },
+            { do = "offline", name = "D1", retry = true },
+            { do = "online", name = "D1", retry = true, expect = { within_s = 30, served = "D1" } },
+            { do = "stop", name = "HyperV-2" },
         ]
     """,
     "limit without a time scale": """

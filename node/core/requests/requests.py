@@ -18,6 +18,7 @@ from typing import Final
 from model import operations as op
 from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.move_types import longest_quick_move_us
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.errors import Failure
 from model.history.facts import FactKind
@@ -173,12 +174,17 @@ class Requests:
         if leader == NO_NODE:
             self.reply(ticket, NO_LEADER if self._database().record.exists else TOO_FEW_HOSTS)
             return
-        self.sent[ticket] = _Sent(request.id, request.early, leader, Instant(now + self._timing.request_timeout))
+        self.sent[ticket] = _Sent(request.id, request.early, leader, self._deadline(now, request))
         self._set_timer()
         if leader == self._state.me:
             self.forward(now, leader, Forward(request))
         else:
             self._out.send(leader, Forward(request))
+
+    def _deadline(self, now: Instant, request: Request) -> Instant:
+        affected = self._database().groups.values() if request.operation.SPEC.lasts else ()
+        saving_us = longest_quick_move_us((group.definition for group in affected), self._timing.scale)
+        return Instant(now + self._timing.request_timeout + saving_us)
 
     def forwarded(self, now: Instant, message: Forwarded) -> None:
         """Handle the leader's reply."""
@@ -234,7 +240,7 @@ class Requests:
             self._answer(sender, request.id, BUSY)
         else:
             pending = self.pending.setdefault(request.id, _Pending(request, sender, now))
-            pending.until = Instant(now + self._timing.request_timeout)
+            pending.until = self._deadline(now, request)
             (pending.early if request.early else pending.requesters).add(sender)
             self._set_timer()
             if is_new:

@@ -188,6 +188,12 @@ def test_watch_records_faults_of_vms_and_saves_them_as_steps(lab: Lab) -> None:
     assert [step.action for step in steps if step.action][:2] == [BreakVm("D1"), BreakVm("D1", "application")]
 
 
+def test_watch_takes_a_quick_migration_as_the_cause_of_its_gap(lab: Lab) -> None:
+    lab.ok("add", "vm", "Big", "--memory", "4GiB")
+    result = json.loads(lab.ok("chaos", "--watch", f'--workload="{PROGRAM}" move Big --type quick', "--json"))
+    assert [fault["kind"] for fault in result["faults"]] == ["move"]
+
+
 def test_replay_of_a_watch_without_a_workload_names_what_no_watch_records(lab: Lab) -> None:
     lab.run("chaos", "--watch", "--minutes=0.001")
     criteria = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).criteria

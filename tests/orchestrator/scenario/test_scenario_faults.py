@@ -57,6 +57,7 @@ class FakeLab(FakeLinks):
         super().__init__(lab_for(parse("x", LAB + "[[step]]\nwait_s = 1\n")).definition("x"), monkeypatch)
         self.states = {node.name: ProcessState.RUNNING for node in self.definition.nodes}
         self.states |= {"san": ProcessState.RUNNING, "bus-A": ProcessState.RUNNING}
+        self.driver = self  # it is also its own observer
 
     async def members(self) -> tuple[LabMember, ...]:
         ids = {node.name: node.id for node in self.definition.nodes}
