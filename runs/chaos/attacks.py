@@ -47,6 +47,7 @@ KINDS: Final = {
 """What each category of fault or maintenance operation does."""
 for _kind in FAULTS.values():
     KINDS.update({} if _kind.IS_REPAIR else _kind.CATEGORIES)
+STAYS_FAILED: Final = "its restart action lets it stay Failed"
 NO_MAJORITY: Final = "it leaves no majority of the votes"
 ALL_OTHERS_LEAVE: Final = "that node can keep quorum alone, and all others then leave"
 AIMED_SHARE: Final = 0.8
@@ -160,7 +161,7 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
             risk = risk or _risk(cluster, FaultLoss(nodes=(loss.group,)))
     group = hosts.group(loss.group)
     if group is not None and group.policy.restart_action is not RestartAction.RESTART_NOTIFY:
-        risk = "its restart action lets it stay Failed"
+        risk = STAYS_FAILED
     assert hosts.best is not None, "the lab is healthy"
     if len(_tied_to([loss.group], hosts.best.rules)) > 1:
         loss = replace(loss, group="")  # if it fails over, other groups may have to move with it, or make way

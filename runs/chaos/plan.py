@@ -24,6 +24,7 @@ from runs.verdict.records import HOSTS, DesignAssessed, FaultsChosen, FaultsPlan
 from . import thresholds
 from .attacker import Attacker
 from .attacks import (
+    STAYS_FAILED,
     Attack,
     AttackRound,
     draw_rounds,
@@ -131,8 +132,9 @@ async def play(
     fails_back = design is not None and design.needs_placement
     first_kill: list[AttackRound] = []
     if design is not None:
+        spared = [attack.target for attack in matching if attack not in attacks and attack.risk == STAYS_FAILED]
         opening = Opening(clusters[0], attacker, recorder, schedule, stop)
-        await opening.run(_opening_failures(design, hosts, recorder))
+        await opening.run(_opening_failures(design, hosts, spared, recorder))
         if opening.has_confirmed:
             try:
                 await attacker.fail_back()  # on other hosts, the VMs could hide the weakness from the next run
@@ -166,7 +168,9 @@ async def play(
     return not attacker.is_unrecovered
 
 
-def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Recorder) -> list[AssessedFailure]:
+def _opening_failures(
+    design: AssessedDesign, hosts: ClusterView, spared: Sequence[str], recorder: Recorder
+) -> list[AssessedFailure]:
     """Return and record the failures that a default run opens with: the weaknesses, and then the hardest host."""
     failures = list(design.weaknesses)
     if failures:
@@ -179,7 +183,9 @@ def _opening_failures(design: AssessedDesign, hosts: ClusterView, recorder: Reco
     # The lab's own votes are a second opinion. No random fault would end quorum, and so none would show this.
     if not (unknown or design.weaknesses or accepted) and (flaws := recorder.timeline.began.flaws):
         unknown = f"{flaws[0]}, although `hvc assess` finds no weakness"
-    recorder.history.add(DesignAssessed(names, accepted, unknown, at_s=recorder.clock.now_s()))
+    recorder.history.add(
+        DesignAssessed(names, accepted, unknown, tuple(dict.fromkeys(spared)), at_s=recorder.clock.now_s())
+    )
     for note in design.notes:
         recorder.note(note)
     return failures

@@ -122,6 +122,11 @@ def check_maintenance(timeline: RunTimeline) -> CheckResult | None:
 def coverage_remark(timeline: RunTimeline) -> str:
     """Return the end of a headline, which says what a chaos run leaves out of the design, or ""."""
     design = timeline.design
-    if design is not None:
-        return f"; accepted weaknesses: {', '.join(design.accepted)}" if design.accepted else ""
-    return "; the design was not covered" if timeline.is_aimed else ""
+    if design is None:
+        return "; the design was not covered" if timeline.is_aimed else ""
+    remark = ""
+    if design.spared:
+        remark += f"; not crashed, because restart_action allows no failover: {', '.join(design.spared)}"
+    if design.accepted:
+        remark += f"; accepted weaknesses: {', '.join(design.accepted)}"
+    return remark

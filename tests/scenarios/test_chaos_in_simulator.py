@@ -159,6 +159,13 @@ DONT_RESTART = 'restart_action = "dont-restart"'
 LONG_GRACE = "path_loss_grace_ms = 20000"
 
 
+@pytest.mark.search
+def test_last_line_names_the_vms_that_are_not_crashed_because_of_their_restart_action() -> None:
+    verdict = simulated_chaos(design(["", ""], [f"{ON_H1}, {DONT_RESTART}", ON_H1], DISK, TWO_PATHS), SHORT)
+    assert verdict.outcome is PASSED
+    assert verdict.headline.endswith("; not crashed, because restart_action allows no failover: V1")
+
+
 def with_own_lun(vms: list[str], properties: str, hosts: int = 3) -> Lab:
     """Return a lab whose third VM has a LUN. On a shared volume, its I/O would be redirected."""
     table = f"[properties]\nguest_disk_timeout_ms = 10000\n{properties}"
