@@ -17,7 +17,8 @@ A lab is healthy when:
 - the catalog of every LUN can be used;
 - every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
-Paused guests and cut links are not healthy either, but a recovery does not wait for them; see `reported_problems`.
+Paused guests, cut links and groups that did not start again after a failure are not healthy either, but a recovery
+does not wait for them; see `reported_problems`.
 Evicted nodes, and groups that an operator took offline, are ignored. So are a witness that was taken offline
 and the VMs that await registration, which `redundancy.warnings` and `model.status.unregistered` name.
 Bare hosts are healthy if they could form a cluster.
@@ -102,7 +103,7 @@ def verdict(lab: LabState) -> Health:
 
 
 def reported_problems(lab: LabState) -> list[HealthProblem]:
-    """Return the `problems`, and the guests that were paused and the links that were cut on purpose.
+    """Return the `problems`, the paused guests, the cut links and the groups that a failure has left offline.
 
     Those serve no client, or would fail the next move, so the lab is not healthy. But no wait would end that.
     """
@@ -110,6 +111,10 @@ def reported_problems(lab: LabState) -> list[HealthProblem]:
     for group in lab.cluster.groups:
         if group.desired_online and group.paused:
             found.append(_lasts(group.name, "paused", f"resume it with `hvc power {shlex.quote(group.name)} resume`"))
+        elif group.left_offline:
+            name = shlex.quote(group.name)
+            remedy = f"start it with `hvc online {name}`, or leave it off with `hvc offline {name}`"
+            found.append(_lasts(group.name, "offline, since it does not start again by itself", remedy))
     if lab.split_guests:
         text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
         found.append(HealthProblem("", text, needs_operator=True))

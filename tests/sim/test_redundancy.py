@@ -21,6 +21,7 @@ from model.scenario.faults import (
     HoldPath,
     KillProcess,
     PartitionNodes,
+    StartProcess,
     ThawProcess,
 )
 from model.status import health, redundancy
@@ -32,6 +33,7 @@ from sim.checkers.lab_state import cluster_view, lab_state
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run
+from tests.sim.groups.operations import lab
 from tests.sim.lab import leader, perform, requested, running, since, wait
 from tests.sim.small_cluster import ONE, TWO, snapshot, two_hosts
 
@@ -176,6 +178,20 @@ def test_split_guests_degrade_a_lab_that_has_no_other_problem() -> None:
     state = lab_state(running(Plan(nodes=3, vms=1), 1), {})
     assert health.verdict(state) is health.Health.HEALTHY
     assert health.verdict(replace(state, split_guests=("D1", "D2"))) is health.Health.DEGRADED
+
+
+@pytest.mark.parametrize("decision", [op.Online("D1"), op.Offline("D1")], ids=["online", "offline"])
+def test_vm_that_a_failure_leaves_offline_degrades_the_lab_until_an_operator_decides(decision: op.Operation) -> None:
+    world = lab(1, 2, D1=Policy(priority=Priority.NO_AUTO_START))
+    assert health.verdict(lab_state(world, {})) is health.Health.HEALTHY, "D1 has never run"
+    perform(world, op.Online("D1"))
+    host = world.machines[ONE].name
+    inject(world, KillProcess(host), 60)
+    inject(world, StartProcess(host), 60)
+    assert [problem.subject for problem in health.reported_problems(lab_state(world, {}))] == ["D1"]
+    perform(world, decision)
+    wait(world, 15)
+    assert health.verdict(lab_state(world, {})) is health.Health.HEALTHY
 
 
 @pytest.mark.parametrize("kind", [LinkKind.PEERS, LinkKind.NETWORK])

@@ -70,7 +70,8 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
         opened = open_files(cluster, group) if online else ()
         settles = _settles(cluster, cluster.after(*opened).groups[group.name], online)
         commands = (*opened, SetDesired(group.name, online))
-        if resets_counts and (group.restarts or group.failovers):  # so there is work even if it is online
+        has_counts = resets_counts and (group.restarts or group.failovers)
+        if has_counts or group.left_offline:  # so there is work even if it is in the requested state
             return refuse_unmonitored(cluster, group) or Decision(settles, commands)
         return refuse_unmonitored(cluster, group) or begun(cluster, settles, *commands)
     group, status = _find(cluster, operation.name)
