@@ -146,13 +146,19 @@ class ClusterView:
         best = self.best
         return best is not None and best.quorum and best.leader == best.node and best.commit == best.last_index
 
+    @property
+    def are_votes_settled(self) -> bool:
+        """Whether the leader has no change of the voter set left to make."""
+        best = self.best
+        return best is not None and self.is_settled and (best.forced or not best.votes_will_change)
+
     def has_joined(self, node: NodeId) -> bool:
         """Return True if a node is a member, and has its vote unless the quorum rules give it none.
 
         Every member that replied must know the voter set, so that the next failure may be the leader's.
         """
         best = self.best
-        if best is None or not self.is_settled or (best.votes_will_change and not best.forced):
+        if best is None or not self.are_votes_settled:
             return False
         members = {row.id for row in best.nodes if row.active and not row.outside} & self.replies.keys()
         if node not in members or self.replies[node].service is not ServiceState.UP:

@@ -16,7 +16,7 @@ from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.records import HOSTS, FailureTried, Prediction
 
-from .attacker import Attacker
+from .attacker import POLL_S, Attacker
 from .attacks import repair_of
 from .design import AssessedFailure
 from .lab import ChaosCluster
@@ -91,10 +91,29 @@ class Opening:
 
     async def _set_up(self, failure: AssessedFailure) -> str:
         """Bring about the worst condition for a failure. Return why that has failed, or ""."""
-        refusals = [await self._attacker.perform(HOSTS, action) for action in failure.setup]
+        problems = []
+        for action in failure.setup:  # all of them, since the later ones return the votes that the earlier ones take
+            problems.append(await self._attacker.perform(HOSTS, action))
+            if not await self._until_votes_settle():
+                problems.append(f"the votes did not settle after {describe_action(action)}")
         if failure.setup:
             await self._attacker.recover()
-        return next(filter(None, refusals), "")
+        return next(filter(None, problems), "")
+
+    async def _until_votes_settle(self) -> bool:
+        """Wait for the effects of a NodeWeight, which follow its reply. Return False if they take too long.
+
+        A leader that gets its weight back before it has handed over would stay the leader.
+        """
+        self._schedule.wait(self._attacker.detection_s)
+        end_s = self._clock.now_s() + self._recorder.default_limit_s(self._attacker.detection_s)
+        while self._clock.now_s() < end_s:
+            cluster = (await self._hosts.state()).cluster
+            weighted = [node.id for node in cluster.nodes if node.weight]
+            if cluster.are_votes_settled and cluster.best is not None and cluster.best.leader in weighted:
+                return True
+            await self._clock.sleep(POLL_S)
+        return False
 
     async def _inject(self, failure: AssessedFailure, injected: list[Action]) -> tuple[str, str]:
         """Add each action to `injected`. Return why a drain has failed, and why a fault could not be injected."""

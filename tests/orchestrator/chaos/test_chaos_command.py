@@ -369,6 +369,20 @@ def test_ctrl_c_waits_for_a_vm_that_a_drain_is_saving(tmp_path: Path) -> None:
     assert process.returncode == 128 + signal.SIGINT
 
 
+@pytest.mark.parametrize(("accepted", "weak"), [("H1", "H2"), ("H2", "H1")])
+def test_run_gives_the_only_vote_to_the_host_that_it_kills(tmp_path: Path, accepted: str, weak: str) -> None:
+    hvc = Hvc(tmp_path)
+    keys = ('timing = "lab"', f'accepted_failures = ["host {accepted}"]', "[san]\npaths = 2")
+    (tmp_path / "lab.toml").write_text(patient(design_text(["", ""], ['owner = "H1"', 'owner = "H2"'], *keys)))
+    try:
+        assert hvc("up").returncode == Exit.OK
+        done = hvc("chaos", *ONE_ROUND, timeout=300)
+    finally:
+        hvc("down", "--purge")
+    assert done.returncode == Exit.FAILED, done.stdout
+    assert f"host {weak}: V1 and V2 were still down" in done.stdout
+
+
 def test_watch_waits_for_a_vm_whose_only_host_has_just_returned(lab: Lab) -> None:
     lab.ok("move", "D1", "HyperV-2")
     lab.ok("set", "group", "D1", "preferred=HyperV-2", "possible=HyperV-2")
