@@ -15,6 +15,7 @@ from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
+from model.storage.space import initial_space
 from model.values import replace
 
 from .real_cluster import with_failed_parts, with_ignored_keys
@@ -54,6 +55,8 @@ def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> 
     if keys := ignored_keys(described.definition("")):
         form = _with_ignored_keys(form, described)
         yield replace(form, difference=f"with {listed(keys)} from the lab file, which a running lab ignores")
+    if (unsized := _with_unsized_disks(form.lab, described)) is not None:
+        yield LabForm(unsized, form.starts, "with the data disks whose size the lab file does not give")
     lab = _with_first_owners(form.lab, described)
     if _owners(lab) != _owners(form.lab):
         starts = {name: replace(start, is_placed=False, running=frozenset()) for name, start in form.starts.items()}
@@ -135,6 +138,18 @@ def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:
     if start is not None and failed is not None:
         starts[lab.name] = replace(start, leader=failed.leader, faults=(*start.faults, *failed.faults), without_vote="")
     return LabForm(lab, starts)
+
+
+def _with_unsized_disks(running: Lab, described: Lab) -> Lab | None:
+    """Return a lab that knows which disks on growing volumes have only a default size, or None if there is none."""
+    definition = running.definition("")
+    growing = {volume.lun for volume in definition.volumes if initial_space(volume, definition.groups).grows}
+    unsized = {definition.present_name(vm.name): vm.unsized_luns for vm in described.vms}
+    vms = []
+    for vm in running.vms:
+        luns = tuple(lun for lun in unsized.get(vm.name, ()) if lun in growing and lun in vm.role.luns)
+        vms.append(replace(vm, unsized_luns=luns))
+    return replace(running, vms=tuple(vms)) if any(vm.unsized_luns for vm in vms) else None
 
 
 def _with_first_owners(running: Lab, described: Lab) -> Lab:

@@ -60,7 +60,7 @@ class RecordedCluster:
         self._view = cluster
         changed = {}
         if cluster.quorum:  # otherwise the database may be outdated
-            conditions = GroupConditions(cluster)
+            conditions = GroupConditions(cluster, link_faults)
             for followed in self.clients.groups.values():
                 group = cluster.group(followed.role.name)
                 if group is None:

@@ -11,7 +11,7 @@ from model.cluster.move_types import failing_back_by, saving_us
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import resiliency_us
 from model.cluster.resources import SCRIPT
-from model.cluster.vocabulary import US_PER_S, GroupState, MoveKind, NodeId, NodeState, ResourceState
+from model.cluster.vocabulary import US_PER_S, GroupState, MoveKind, NodeId, NodeState, ResourceState, VolumeState
 from model.cluster.votes import majority
 from model.formats.wording import listed
 from model.links.carried import carried_faults
@@ -28,6 +28,7 @@ MARGIN_S: Final = 2 * REQUEST_S
 """Real time on top of the cluster's timers: one request that hangs, and as much again for processes to do the work."""
 START_PER_GROUP_S: Final = 0.1
 NO_STORAGE: Final = "has no path to the array"
+_REDIRECTED: Final = (VolumeState.FILE_SYSTEM_REDIRECTED, VolumeState.BLOCK_REDIRECTED)
 
 
 def lost_hosts(lab: LabState, link_faults: Sequence[LinkRule]) -> dict[str, str]:
@@ -51,12 +52,19 @@ def _lacks_storage(cluster: ClusterView, link_faults: Sequence[LinkRule], node: 
     working: set[str] = set(cluster.definition.paths)
     if node in cluster.replies:
         working -= {path.name for path in cluster.replies[node].paths if not path.up}
+    # The node itself needs a timeout to notice a cut.
+    return not working - _cut_ends(cluster, link_faults, node, LinkKind.ARRAY)
+
+
+def _cut_ends(cluster: ClusterView, link_faults: Sequence[LinkRule], node: NodeId, kind: LinkKind) -> set[str]:
+    """Return the ends of a node's links of one kind that are cut, directly or with the networks that carry them."""
     dead_buses = cluster.replies[node].disconnected if node in cluster.replies else ()
     carried = carried_faults(cluster.definition.cluster_networks, node, link_faults, dead_buses)
-    for rule in (*link_faults, *carried):  # the node itself needs a timeout to notice a cut
-        if rule.node == node and rule.kind is LinkKind.ARRAY and rule.impairment is None:
-            working -= set(rule.ends)
-    return not working
+    ends: set[str] = set()
+    for rule in (*link_faults, *carried):
+        if rule.node == node and rule.kind is kind and rule.impairment is None:
+            ends.update(rule.ends)
+    return ends
 
 
 def onset_s(cluster: ClusterDefinition) -> float:
@@ -145,8 +153,9 @@ def _saving_us(cluster: ClusterView) -> dict[str, int]:
 class GroupConditions:
     """Computes the conditions of the groups in one view of a cluster, which must have quorum."""
 
-    def __init__(self, cluster: ClusterView) -> None:
+    def __init__(self, cluster: ClusterView, link_faults: Sequence[LinkRule]) -> None:
         self._cluster = cluster
+        self._link_faults = link_faults
         self._timing = cluster.definition.timing()
         self._properties = cluster.properties
         self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
@@ -175,7 +184,21 @@ class GroupConditions:
             fencing_token=group.fencing_token,
             left_offline=group.left_offline,
             saving_s=round(2 * self._saving_us.get(group.name, 0) / US_PER_S, 1),
+            lacks_only_clients=self._lacks_only_clients(role, group),
         )
+
+    def _lacks_only_clients(self, role: Role, group: GroupView) -> bool:
+        """Return True if a member redirects all of a group's I/O, and is cut from the network of its clients."""
+        cluster = self._cluster
+        owner = cluster.node(group.owner)
+        if owner is None or not owner.active:
+            return False
+        for lun in role.luns:
+            access = cluster.volume_access(owner.id, lun)
+            if access is None or access.state not in _REDIRECTED:
+                return False
+        link = cluster.definition.link_of(role.vm.network)
+        return link in _cut_ends(cluster, self._link_faults, owner.id, LinkKind.NETWORK)
 
     def _failback_us(self, role: Role, policy: Policy) -> int:
         kind = possible_move(self._cluster, failing_back_by(policy, self._properties))

@@ -132,21 +132,21 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         text = f"{count(len(shown), 'failover')} of {listed(moved)}, within the {allowed} allowed"
         if others := [client for client in timeline.clients if client not in moved]:
             text += f"; none was seen for {listed(others)}"
-        return CheckResult(FAILS_OVER, PASSED, text + _waivers(timeline))
+        return CheckResult(FAILS_OVER, PASSED, text + waiver_remark(timeline))
     outcome = INCONCLUSIVE if criteria.require_failover else NOT_CHECKED
     if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
         first = unfinished[0]
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
-        if _waivers(timeline):
+        if waiver_remark(timeline):
             remedy = _KILL_ONE_HOST
         elif not _stayed_down(timeline, first):
             remedy = "its client was served there in the end, so kill that host to see a failover"
-        text = f"{first.client} was not seen to leave {first.host}{_waivers(timeline)}"
+        text = f"{first.client} was not seen to leave {first.host}{waiver_remark(timeline)}"
         return CheckResult(FAILS_OVER, outcome, text, remedy)
     if held_up:
         text = f"the volume of {held_up[0]} was full or offline, so the time of its failover shows nothing"
         return CheckResult(FAILS_OVER, outcome, text, "kill its host while the volume works")
-    text = "no VM was seen to lose its host while a failover was possible" + _waivers(timeline)
+    text = "no VM was seen to lose its host while a failover was possible" + waiver_remark(timeline)
     if seamless := [failover for failover in timeline.failovers() if _was_seamless(timeline, failover, criteria)]:
         text = f"{seamless[0].client} left {seamless[0].host} by a migration or between two requests, so none was timed"
     remedy = _KILL_ONE_HOST
@@ -163,10 +163,10 @@ def unjudged_problems(timeline: RunTimeline) -> Iterator[CheckResult]:
             yield CheckResult(check.name, NOT_CHECKED, text, "add a `[verdict]` table to judge that too")
 
 
-def _waivers(timeline: RunTimeline) -> str:
+def waiver_remark(timeline: RunTimeline) -> str:
     """Return the end of a sentence that says when no failover was owed, or ""."""
     reasons = dict.fromkeys(chain.from_iterable(cluster.waivers for cluster in timeline.clusters.values()))
-    return f"; none was owed while {' or '.join(reasons)}" if reasons else ""
+    return f"; no failover was owed while {' or '.join(reasons)}" if reasons else ""
 
 
 def _was_seamless(timeline: RunTimeline, failover: OwedFailover, criteria: Criteria) -> bool:

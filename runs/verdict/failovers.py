@@ -158,7 +158,7 @@ class FailoverTracker:
                 self._down_before.discard(client)
             elif not seen.lost or client in self.broken:
                 self._down_before.add(client)
-            if is_blocked or not condition.wanted:
+            if is_blocked or not condition.wanted or condition.lacks_only_clients:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)
                 continue
             if client in self.pending and self.pending[client].new_host in seen.lost:

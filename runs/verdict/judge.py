@@ -68,6 +68,8 @@ class RunVerdict:
         unchecked = [check.name for check in self.checks if check.outcome is NOT_CHECKED]
         if unchecked and self.outcome is PASSED:
             line += f"; not checked: {', '.join(unchecked)}"
+        if self.outcome is PASSED:  # every VM may have been down then
+            line += availability.waiver_remark(timeline)
         return line + design.coverage_remark(timeline)
 
     @property

@@ -427,6 +427,8 @@ class GroupCondition(Value, omit_defaults=True):
         fencing_token: It changes whenever the cluster starts the group.
         left_offline: A failure has stopped it, and it does not start by itself.
         saving_s: How long it takes to save and restore its memory, while it is being saved or is saved.
+        lacks_only_clients: Its host redirects its I/O, and is cut from its clients' network. Its gap then says nothing
+            about its storage.
     """
 
     host: str
@@ -440,6 +442,7 @@ class GroupCondition(Value, omit_defaults=True):
     fencing_token: int = 0
     left_offline: bool = False
     saving_s: float = 0.0
+    lacks_only_clients: bool = False
 
 
 class ClusterObserved(_Record):

@@ -14,6 +14,7 @@ from model.errors import Failure
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
 from model.lab.lab import Lab
+from model.lab.lab_document import lab_of
 from model.lab.scenario_file import parse
 from model.scenario.actions import Action, Submit
 from model.scenario.criteria import Criteria
@@ -29,6 +30,7 @@ from runs.scenario.lab import Injection
 from runs.verdict.availability import RECOVERS
 from runs.verdict.check import FAILED, INCONCLUSIVE, PASSED
 from runs.verdict.design import MAINTENANCE, SURVIVES, describe_opening
+from runs.verdict.failovers import FailoverEnding
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS
 from runs.verdict.report import context_lines, note_lines
@@ -214,6 +216,14 @@ def test_policy_that_forbids_a_failover_is_not_passed_untried() -> None:
 
 
 @pytest.mark.search
+def test_disk_without_a_size_on_a_growing_volume_leaves_the_design_unknown() -> None:
+    described = design(["", ""], ["dynamic_disk = true", 'volume = "CSV2", other_volumes = ["CSV1"]'], DISK, TWO_PATHS)
+    running = LabForm(lab_of(described.definition("")))
+    assert assessed_design(running, described).unknown.endswith("is not known to survive growth CSV1")
+    assert not assessed_design(running).unknown
+
+
+@pytest.mark.search
 def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     lab, _ = DEFECTS["two VMs overflow their other owner"]
     lab = replace(lab, accepted_failures=("host H1", "drain H1"))
@@ -246,6 +256,16 @@ def test_quarantine_after_an_opening_fault_is_ended_and_noted() -> None:
     verdict = simulated_chaos(design(["", ""], [ON_H1], DISK, TWO_PATHS, properties, profile="ws2019"), SHORT)
     assert verdict.problems == []
     assert any("H1 was quarantined" in line for line in note_lines(verdict))
+
+
+@pytest.mark.search
+def test_cable_for_storage_and_clients_owes_a_failover_only_of_the_vm_whose_io_is_not_redirected() -> None:
+    networks = '[[cluster_network]]\nname = "Both"\ncarries = ["array", "network"]\n[[cluster_network]]\nname = "HB"'
+    lab = with_own_lun([ON_H1] * 3, networks, hosts=2)
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=300, kinds=("cut-bus",), targets=("H1",)))
+    assert "cut H1 bus:A" in {fault.began.text for fault in verdict.timeline.faults.values()}
+    assert verdict.problems == []
+    assert {owed.client for owed in verdict.timeline.failovers() if owed.ending is FailoverEnding.SERVED} == {"V3"}
 
 
 def test_refused_move_fails_a_run_that_does_not_cover_the_design() -> None:
