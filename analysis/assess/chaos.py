@@ -159,6 +159,7 @@ def _failure(lab: Lab, result: CaseResult, actions: Sequence[Action], advice: st
         advice=advice,
         downtime_s=result.worst.downtime.total,
         targets=frozenset(_targets(result, actions)),
+        is_drain=result.case.first.kind is FailureKind.DRAIN,
     )
 
 

@@ -14,7 +14,7 @@ from model.lab.scenario_file import Scenario
 from model.links.carried import lost_links
 from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutLinks, target_of
+from model.scenario.faults import CutLinks, RepairAll, target_of
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.scenario.targets import BUS
 from model.values import replace
@@ -69,6 +69,7 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
     keeps_retrying = any(vm.reason is DownReason.STORAGE for vm in outcome.vms)
     if not keeps_retrying:
         steps.append(ScenarioStep(expect=replace(expected, within_s=HOLD_S, hold=True)))
+    steps += _recovery(outcome)
     name = re.sub(r"[^A-Za-z0-9]+", "-", str(result.case)).strip("-")
     return Scenario(
         name, _why(result), lab, tuple(map(accepting_any_reply, steps)), requests_every_s=PLAIN_REQUESTS_EVERY_S
@@ -77,7 +78,8 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
 
 def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[Action]:
     """Yield the actions that lead to the state in which the case begins."""
-    if start is None and not result.depends:
+    moves_vary = len({frozenset(_moved(outcome)) for outcome in (*result.outcomes, *result.variants)}) > 1
+    if start is None and not (result.depends or moves_vary):
         return
     start = start or StartState((), "")
     condition = result.worst.condition
@@ -89,6 +91,14 @@ def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[A
     yield from start.faults
     if condition.without_vote:
         yield from take_vote(condition.without_vote)
+
+
+def _recovery(outcome: CaseOutcome) -> Iterator[ScenarioStep]:
+    """Yield the steps that start the VMs which stay down. Their policies may leave them Failed after a repair."""
+    if outcome.vms_down:
+        yield ScenarioStep(RepairAll(), wait_s=MARGIN_S)
+    for name in outcome.vms_down:
+        yield ScenarioStep(Submit(op.Online(name, "group"), retry=True))
 
 
 def _one_by_one(lab: Lab, faults: Iterable[Action]) -> Iterator[ScenarioStep]:
@@ -130,11 +140,10 @@ def _expectation(lab: Lab, outcome: CaseOutcome, cut_networks: set[str]) -> Expe
             offline.append(name)
         elif name not in guest_nodes:  # those have no clients to serve
             unserved.append(name)
-    returned = (*outcome.with_fate(VmFate.RESTARTED), *outcome.with_fate(VmFate.MIGRATED))
     expected = Expectation(
         within_s,
         online=outcome.serving,
-        moved=tuple(vm.name for vm in returned if vm.host != vm.source),
+        moved=_moved(outcome),
         down=tuple(offline),
         unserved=tuple(unserved),
     )
@@ -143,6 +152,11 @@ def _expectation(lab: Lab, outcome: CaseOutcome, cut_networks: set[str]) -> Expe
     if expected == Expectation(expected.within_s):  # no VM is left to check, but the cluster must have a leader
         return replace(expected, node=outcome.leader, state="UP")
     return expected
+
+
+def _moved(outcome: CaseOutcome) -> tuple[str, ...]:
+    returned = (*outcome.with_fate(VmFate.RESTARTED), *outcome.with_fate(VmFate.MIGRATED))
+    return tuple(vm.name for vm in returned if vm.host != vm.source)
 
 
 def _with_lost_disks(lab: Lab, expected: Expectation, names: Sequence[str]) -> Expectation:

@@ -23,6 +23,7 @@ class AssessedFailure:
         expected: What `hvc assess` expects, as a clause.
         downtime_s: How long the VMs that return may need, at Windows Server's timing.
         targets: The targets whose random faults would amount to this failure.
+        is_drain: Only the drains and moves of those targets would.
     """
 
     name: str
@@ -33,6 +34,7 @@ class AssessedFailure:
     advice: str = ""
     downtime_s: float = 0.0
     targets: frozenset[str] = frozenset()
+    is_drain: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,10 @@ class AssessedDesign:
     unknown: str = ""
     notes: tuple[str, ...] = ()
 
-    @property
-    def spared_targets(self) -> set[str]:
-        """The targets that no random fault may have."""
-        return set(self.spared_guests).union(*(failure.targets for failure in (*self.weaknesses, *self.accepted)))
+    def spared_targets(self, *, of_moves: bool) -> set[str]:
+        """Return the targets that no random fault may have, or with `of_moves`, no random drain or move."""
+        targets = set(self.spared_guests)
+        for failure in (*self.weaknesses, *self.accepted):
+            if of_moves or not failure.is_drain:
+                targets.update(failure.targets)
+        return targets

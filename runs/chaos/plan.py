@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from model.errors import Failure
 from model.formats.counts import count
 from model.formats.wording import listed
+from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact, KillApplications
 from model.scenario.guest_aims import ALL, LEADER
@@ -78,8 +79,7 @@ class ChaosPlan:
     def select(self, possible: Sequence[Attack], *, risky: bool) -> list[Attack]:
         """Return the attacks that the options choose. Raises Failure as `attacks.select` does."""
         if self.design is not None:
-            spared = self.design.spared_targets
-            possible = [_with_known_risk(attack, spared) for attack in possible]
+            possible = [_with_known_risk(attack, self.design) for attack in possible]
         if self.criteria.client and not self.kinds:
             possible = [attack for attack in possible if attack.kind in GUEST_KINDS]
         guests = {attack.target for attack in possible if attack.kind in GUEST_KINDS}
@@ -89,11 +89,12 @@ class ChaosPlan:
         return select(possible, kinds=self.kinds, targets=targets, risky=risky)
 
 
-def _with_known_risk(attack: Attack, spared: Collection[str]) -> Attack:
+def _with_known_risk(attack: Attack, design: AssessedDesign) -> Attack:
     """Return an attack as risky if it can do harm, and it can take away the target of a weakness."""
+    spared = design.spared_targets(of_moves=isinstance(attack.action, Submit))
     is_harmless = attack.loss.impact is FaultImpact.NONE and not attack.loss.witness
     hits_weakness = any(name in spared for name in (attack.target, *attack.rivals))
-    return attack if is_harmless or not hits_weakness else replace(attack, risk=KNOWN_WEAKNESS)
+    return attack if is_harmless or not hits_weakness else replace(attack, risk=attack.risk or KNOWN_WEAKNESS)
 
 
 async def play(

@@ -205,6 +205,29 @@ def test_opening_cuts_do_not_use_up_the_failover_threshold_of_another_vm() -> No
     assert verdict.problems == []
 
 
+def with_accepted_drains(lab: Lab) -> Lab:
+    """Give H1 a processor from which no VM can migrate, and accept that."""
+    nodes = (replace(lab.nodes[0], processor_vendor="amd"), *lab.nodes[1:])
+    return replace(lab, nodes=nodes, accepted_failures=("drain H1",))
+
+
+@pytest.mark.search
+def test_accepted_drain_excuses_no_fault_of_its_host() -> None:
+    lab = with_own_lun([ON_H1, ON_H1, f"{ON_H1}, {DONT_RESTART}"], "path_loss_grace_ms = 30000")
+    verdict = simulated_chaos(with_accepted_drains(lab), SHORT)
+    assert verdict.outcome is FAILED
+    assert verdict.problems[0].text.startswith("V3 cannot fail over while H1 has no path to the array")
+
+
+@pytest.mark.search
+def test_last_line_names_a_vm_that_is_not_crashed_beside_an_accepted_drain() -> None:
+    lab = with_accepted_drains(design(["", ""], [f"{ON_H1}, {DONT_RESTART}"], DISK, TWO_PATHS))
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=900))
+    assert verdict.outcome is PASSED
+    assert verdict.headline.endswith("restart_action allows no failover: V1; accepted weaknesses: drain H1")
+    assert "drain H1" not in {fault.began.text for fault in verdict.timeline.faults.values()}
+
+
 def test_policy_that_forbids_a_failover_is_not_passed_untried() -> None:
     lenient = with_own_lun([ON_H1] * 3, "")
     strict = with_own_lun([ON_H1, ON_H1, f"{ON_H1}, {DONT_RESTART}"], "")

@@ -96,3 +96,22 @@ def test_written_scenario_replays_a_pair_in_order() -> None:
     (result,) = simulate(lab, [case("host H1", "host H2", PairOrder.AFTER)]).results
     assert (result.worst.survives, replayed(lab, result)) == (True, "")
     assert result.worst.downtime.resiliency == 480
+
+
+@pytest.mark.search
+def test_written_scenario_decides_which_site_wins_the_witness() -> None:
+    sites = ['site = "A"', 'site = "B"']
+    lab = design(sites, ['owner = "H1"', 'owner = "H2"'], SHARE, '[san]\nsites = ["A", "B"]', profile="ws2022")
+    (result,) = simulate(lab, [case("link A-B")]).results
+    scenario = scenario_of(lab, result)
+    assert [run(scenario, seed).problem for seed in range(1, 9)] == [""] * 8
+
+
+@pytest.mark.search
+def test_written_scenario_starts_a_vm_that_its_policy_leaves_failed() -> None:
+    lab = design(["", ""], ['restart_action = "dont-restart"'], DISK)
+    (result,) = simulate(lab, [case("volume CSV1")]).results
+    assert result.worst.vms_down == ("V1",)
+    verdict = run(scenario_of(lab, result), with_verdict=True).verdict
+    assert verdict is not None
+    assert verdict.problems == []
