@@ -63,7 +63,7 @@ def assessed_design(running: LabForm, described: Lab | None = None, edited: Lab 
         accepted=tuple(map(failure, accepted)),
         hosts=hosts,
         needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
-        notes=tuple(acceptance.unknown_names(lab)),
+        notes=(*acceptance.unknown_names(lab), *_placement_notes(lab, assessment)),
     )
     if ignored_keys(described.definition("")):
         design = replace(design, needs_placement=True)
@@ -73,6 +73,12 @@ def assessed_design(running: LabForm, described: Lab | None = None, edited: Lab 
     forms = (running, described, edited)
     untried = why_programs_are_untried(*forms) or why_storage_loss_is_untried(*forms)
     return replace(design, unknown=design.unknown or untried)
+
+
+def _placement_notes(lab: Lab, assessment: Assessment) -> Iterator[str]:
+    if assessment.scope is PlacementScope.TODAY:
+        balancer = ", which the load balancer (AutoBalancerMode) can change" * bool(lab.properties.auto_balancer_mode)
+        yield f"the design was assessed only for the present placement of the VMs{balancer}"
 
 
 def _with_form(design: AssessedDesign, form: LabForm) -> AssessedDesign:

@@ -246,6 +246,14 @@ def test_disk_without_a_size_on_a_growing_volume_leaves_the_design_unknown() -> 
     assert not assessed_design(running).unknown
 
 
+def test_design_that_depends_on_placement_says_that_the_load_balancer_can_change_it() -> None:
+    vms = [f"{ON_H1}, memory_mb = 3072"] * 2 + ['owner = "H2", memory_mb = 4096']
+    tight = design(["memory_mb = 7000"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")
+    roomy = design(["memory_mb = 16384"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")
+    assert any("AutoBalancerMode" in note for note in assessed_design(LabForm(tight)).notes)
+    assert not assessed_design(LabForm(roomy)).notes
+
+
 @pytest.mark.search
 def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     lab, _ = DEFECTS["two VMs overflow their other owner"]
