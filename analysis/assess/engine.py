@@ -8,12 +8,15 @@ cover, and labs with a guest cluster, take the first two answers from the full s
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import chain
 from typing import Final
 
+from model.cluster.definition import Role
+from model.cluster.vocabulary import NodeId
+from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.values import replace
 from sim.faults.run_seed import infrequent_gc
@@ -48,17 +51,21 @@ GUESTS_MAY_MEET: Final = (
 class Assessor:
     """A lab that has started, and answers for any number of its cases.
 
+    A case is survived only if it still is after one round of the load balancer, unless the lab `is_balanced` already.
+
     Attributes:
         own_placement: Where hvcluster runs the VMs before any case.
         placement: What the verdicts start from. Without `start`, VMs float unless the lab file says where they run.
         already_down: The VMs that should run but do not.
+        balancer_moves: The new host of each VM that the load balancer would move from that placement.
 
     Raises:
         NoQuorum: The cluster has no quorum to begin with.
     """
 
-    def __init__(self, lab: Lab, start: StartState | None = None) -> None:
+    def __init__(self, lab: Lab, start: StartState | None = None, *, is_balanced: bool = False) -> None:
         is_placed = start is not None and start.is_placed
+        self._given_start = start
         start = with_failed_parts(lab, start)
         self._lab, self._start = lab, start
         self._cluster, self._catalogue = lab.definition(""), catalogue_of(lab)
@@ -75,6 +82,21 @@ class Assessor:
             started = self._failovers = Failovers(lab, start, last=floating)
         self.own_placement, self.already_down = started.placement, started.already_down
         self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
+        moves = started.balancing if lab.properties.auto_balancer_mode and not is_balanced else ()
+        self.balancer_moves = {move.group: move.target for move in moves if move.group not in floating}
+
+    @cached_property
+    def _balanced(self) -> Assessor:
+        """The assessor of the placement that the load balancer leads to."""
+        return Assessor(_with_owners(self._lab, self.balancer_moves), self._given_start, is_balanced=True)
+
+    def _balancer_risks(self, case: FailureCase) -> tuple[str, ...]:
+        """Return a sentence if the load balancer, by itself, ends the placement in which a case is survived."""
+        if not self.balancer_moves or self._balanced.survives(case):
+            return ()
+        moves = listed([f"{name} to {self._cluster.node_name(host)}" for name, host in self.balancer_moves.items()])
+        remedy = "Add memory, or set `auto_balancer_mode = 0`."
+        return (f"The load balancer will move {moves}, and the cluster may then not survive this. {remedy}",)
 
     @cached_property
     def _simulator(self) -> Simulator:
@@ -103,7 +125,7 @@ class Assessor:
             and never_short(self.placement, losses)
             and not any(failed_starts(self.placement, losses))
         ):
-            return True
+            return not self._balancer_risks(case)
         return self.result(case).survives
 
     def result(self, case: FailureCase) -> CaseResult:
@@ -122,6 +144,8 @@ class Assessor:
             result = replace(result, not_assessed=(GUESTS_MAY_MEET,))
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))
+        if result.survives:
+            result = replace(result, not_assessed=self._balancer_risks(case))
         result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
         return qualify(self._lab, self._timing, result)
 
@@ -140,6 +164,14 @@ class Assessor:
         nodes = replace(self.placement.nodes, groups=run.placement.nodes.groups)
         misplaced = not run.outcome.survives and not self.placement.agrees_with(run.placement)
         return replace(run, placement=replace(self.placement, nodes=nodes), misplaced=misplaced)
+
+
+def _with_owners(lab: Lab, owners: Mapping[str, NodeId]) -> Lab:
+    def moved(role: Role) -> Role:
+        return replace(role, owner=owners.get(role.name, role.owner))
+
+    vms = tuple(replace(vm, role=moved(vm.role)) for vm in lab.vms)
+    return replace(lab, vms=vms, roles=tuple(map(moved, lab.roles)))
 
 
 @infrequent_gc()

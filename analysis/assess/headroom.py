@@ -1,7 +1,8 @@
 """Finds how much can be added to a cluster while it still survives the failure of any one host, or of any two at once.
 
 Each amount is a guarantee: the cluster with the new VMs on the named hosts has passed the check behind the verdict
-"survives" for every such failure. New VMs have medium priority, static memory and no rules.
+"survives" for every such failure. New VMs have medium priority, static memory and no rules, and no VM is moved by
+the load balancer.
 
 The search lists new VMs that would use all free memory, and bisects for how much of that list passes the check. It then
 drops the host that set the limit, and repeats this with the others. Invariant: the VMs added so far survive every loss,
@@ -98,12 +99,14 @@ class Headroom:
         processor_ratio: Virtual processors per logical one without a failure, or None if unknown.
         reserve_assumed: True if the amounts rest on the default host reserve.
         already_down: How many VMs cannot start even without a failure. If there are any, nothing can be added.
+        balancer_on: True if the load balancer may move VMs off the hosts that the new ones fill.
     """
 
     margins: tuple[Margin, ...]
     processor_ratio: float | None
     reserve_assumed: bool
     already_down: int
+    balancer_on: bool
 
     def as_json(self) -> dict[str, Any]:
         """Return the keys that the headroom adds to the output of `hvc assess --json`."""
@@ -116,7 +119,13 @@ def headroom_of(lab: Lab) -> Headroom:
     assessor = Assessor(lab)
     margins = tuple(_margin(lab, assessor, hosts, failed) for failed in (1, 2) if failed < len(hosts))
     assumed = any(node.reserve_assumed for node in hosts)
-    return Headroom(margins, _processor_ratio(lab, hosts, 0), assumed, len(assessor.already_down))
+    return Headroom(
+        margins,
+        _processor_ratio(lab, hosts, 0),
+        reserve_assumed=assumed,
+        already_down=len(assessor.already_down),
+        balancer_on=bool(lab.properties.auto_balancer_mode),
+    )
 
 
 def _processor_ratio(lab: Lab, hosts: Sequence[LabNode], failed: int) -> float | None:

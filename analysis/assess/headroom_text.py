@@ -71,6 +71,11 @@ def notes(headroom: Headroom) -> list[str]:
             "The amounts hold for VMs of medium priority, whichever hosts fail and in every order of placement. They "
             f"rest on the same assumptions as the host failures{reserve}, and do not cover the loss of a site or rack."
         )
+        if headroom.balancer_on:
+            found.append(
+                "They hold only while the load balancer moves no VM. Set `auto_balancer_mode = 0`, or add the VMs to "
+                "the lab file and assess it again."
+            )
     if any(margin.new_vms is None for margin in headroom.margins):
         found.append("To find how much memory fits, set `memory` for every host.")
     if headroom.processor_ratio is not None:

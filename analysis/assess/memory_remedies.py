@@ -59,10 +59,7 @@ def move_vms(problem: Problem) -> Iterator[Change]:
     else:
         title = f"Keep {listed([*owners])} on the hosts that the edit names"
         moves = tuple(PlannedMigration(vm, owners[vm.name]) for vm in lab.vms if vm.name in owners)
-    balancer = ""
-    if lab.properties.auto_balancer_mode:
-        balancer = ", and so can the load balancer (AutoBalancerMode)"
-    yield Change(
+    change = Change(
         title,
         "The hosts have enough free memory in total, but not in gaps that are sure to fit every VM.",
         Effort.SETTING,
@@ -72,7 +69,21 @@ def move_vms(problem: Problem) -> Iterator[Change]:
         ),
         group_edits(lab, {name: {"owner": names[host]} for name, host in owners.items()}),
         with_groups(lab, {name: {"owner": host} for name, host in owners.items()}),
-        f"This lasts only while the VMs stay where they are. A failover or a drain can undo it{balancer}.",
+        "This lasts only while the VMs stay where they are. A failover or a drain can undo it.",
+    )
+    yield _without_balancer(change) if engine.Assessor(change.lab).balancer_moves else change
+
+
+def _without_balancer(change: Change) -> Change:
+    """Return a change of placement that also turns off the load balancer, which would undo it."""
+    lab = change.lab
+    return replace(
+        change,
+        title=f"{change.title}, and turn off the load balancer",
+        cmdlets=("(Get-Cluster).AutoBalancerMode = 0", *change.cmdlets),
+        edits=(LabEdit("[properties]", {"AutoBalancerMode": 0}), *change.edits),
+        lab=replace(lab, properties=replace(lab.properties, auto_balancer_mode=0)),
+        trade_off=f"{change.trade_off} A busy host is no longer relieved of VMs.",
     )
 
 

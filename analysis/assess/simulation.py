@@ -60,6 +60,8 @@ class Simulator:
         database = leader.core.replica.database
         nodes = leader.core.group_planner.candidates()
         self.placement = placement_of(self._cluster, database, nodes, restart_mb_of(lab))
+        self.balancing = tuple(leader.core.group_planner.balance(database, nodes))
+        """The moves that the load balancer makes from that placement, if it is on."""
 
     def _boot(self, setup: tuple[Action, ...]) -> Trial:
         trial = Trial(self._lab, self._plain_s)

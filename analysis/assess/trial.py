@@ -14,7 +14,7 @@ from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.history.facts import Fact
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutLinks
+from model.scenario.faults import CutLinks, HideLun
 from model.values import replace
 from sim.faults.injector import NotElected
 from sim.faults.schedule import ScheduledAction
@@ -183,6 +183,8 @@ class Trial:
 
     def _inject(self, faults: Sequence[Action]) -> None:
         for fault in faults:
+            if isinstance(fault, HideLun) and not self.hosts.world.array.alive:
+                continue  # the volume has already failed with its array
             with suppress(NotElected):  # without a leader, an operator's request has no effect
                 self._injected.append(ScheduledAction(self._lab.now, self._lab.inject(fault)))
         self._pace.disturbed(noticed=all(isinstance(fault, Submit) for fault in faults))

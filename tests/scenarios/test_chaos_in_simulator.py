@@ -246,6 +246,18 @@ def test_disk_without_a_size_on_a_growing_volume_leaves_the_design_unknown() -> 
     assert not assessed_design(running).unknown
 
 
+@pytest.mark.search
+@pytest.mark.parametrize(
+    ("mode", "weaknesses"), [(0, set()), (1, {"host H2", "drain H2"}), (2, {"host H2", "drain H2"})]
+)
+def test_placement_that_the_load_balancer_ends_does_not_pass(mode: int, weaknesses: set[str]) -> None:
+    vms = [f"{ON_H1}, memory_mb = 3072"] * 2 + ['owner = "H2", memory_mb = 4096']
+    properties = f"[properties]\nauto_balancer_mode = {mode}"
+    lab = design(["memory_mb = 7000"] * 3, vms, DISK, TWO_PATHS, properties, profile="ws2019")
+    assert {failure.name for failure in assessed_design(LabForm(lab)).weaknesses} == weaknesses
+    assert (simulated_chaos(lab, SHORT).outcome is PASSED) == (not weaknesses)
+
+
 def test_design_that_depends_on_placement_says_that_the_load_balancer_can_change_it() -> None:
     vms = [f"{ON_H1}, memory_mb = 3072"] * 2 + ['owner = "H2", memory_mb = 4096']
     tight = design(["memory_mb = 7000"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")

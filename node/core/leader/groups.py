@@ -226,7 +226,7 @@ class GroupPlanner:
             if isinstance(proposed, AssignGroup):
                 self._failures.assigned(now, proposed.group)
         if self._balancer.due(now, nodes) and not commands:
-            commands.extend(self._balance(database, nodes))
+            commands.extend(self.balance(database, nodes))
         for member in database.members.values():
             if member.outside or member.drain is DrainStatus.IN_PROGRESS:
                 commands.extend(offline_moves(database, member, commands, nodes))
@@ -251,7 +251,7 @@ class GroupPlanner:
         self.waits.until(until)
         return [group for group in groups if not group.waiting]
 
-    def _balance(self, database: Database, nodes: Candidates) -> Iterator[BeginMove]:
+    def balance(self, database: Database, nodes: Candidates) -> Iterator[BeginMove]:
         """Yield the moves that relieve overloaded nodes."""
         movable = [
             group

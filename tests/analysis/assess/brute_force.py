@@ -74,6 +74,7 @@ class Tiny:
             if not any(vm.preferred for vm in self.vms):
                 order.shuffle(host_tables)
         lines = ['[cluster]\nname = "TINY"\nprofile = "ws2022"\nmemory_reserve = 0\n[witness]\nkind = "cloud"']
+        lines += ["[properties]\nauto_balancer_mode = 0"]  # the search starts from the given placement
         lines += ['[[lun]]\nid = 1\nsize = "1 TiB"\n[[volume]]\nname = "CSV"\nlun = 1']
         for header, tables in (("node", host_tables), ("vm", vm_tables), ("affinity", rule_tables)):
             for table in tables:

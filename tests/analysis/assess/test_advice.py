@@ -131,7 +131,9 @@ def test_priority_comes_first_and_one_move_fixes_the_rest() -> None:
     priority, step = advice.steps
     assert priority.title == "Raise the priority of V1 to high"
     assert [str(result.case) for result in priority.fixed] == ["host H1"]
-    assert (step.effort, len(step.changes[0].cmdlets)) == (Effort.SETTING, 1)
+    assert step.effort is Effort.SETTING
+    balancer_off, _move = step.changes[0].cmdlets  # the host that takes the VM is then more than 80% full
+    assert balancer_off == "(Get-Cluster).AutoBalancerMode = 0"
     assert [str(result.case) for result in step.fixed] == ["drain H1"]
     assert step.alternative is not None
     assert step.alternative.effort is Effort.UPGRADE
@@ -141,7 +143,7 @@ def test_locked_vm_is_not_moved() -> None:
     keys = {"locked_from_moving": True}
     document = FRAGMENTED | {"vm": [vm | keys for vm in FRAGMENTED["vm"][:3]] + FRAGMENTED["vm"][3:]}
     moves = [step.title for step in checked_advice(document)[1].steps if step.title.startswith("Move")]
-    assert moves == ["Move V4 to H2"]
+    assert moves == ["Move V4 to H2, and turn off the load balancer"]
 
 
 def test_priority_is_raised_if_only_the_order_matters_and_no_vm_may_move() -> None:

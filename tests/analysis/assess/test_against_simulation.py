@@ -53,7 +53,7 @@ def longest_downtimes(result: CaseResult) -> dict[str, float]:
     return longest
 
 
-@pytest.mark.parametrize("seed", [3, 8, *nightly(*(seed for seed in range(200) if seed not in (3, 8)))])
+@pytest.mark.parametrize("seed", [3, 8, 109, *nightly(*(seed for seed in range(200) if seed not in (3, 8, 109)))])
 def test_simulated_outcome_is_allowed_and_has_the_assessed_downtime(seed: int) -> None:
     """Both start from one placement. Two failures can interrupt each other's failovers, so their times may differ."""
     lab = placed(random_design(seed))

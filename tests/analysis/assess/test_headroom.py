@@ -29,7 +29,7 @@ def vm(gib: int, owner: int, keys: str = "") -> str:
 def lab_of(hosts: Sequence[str], vms: Sequence[str], added: Sequence[NewVm] = ()) -> Lab:
     volumes = cycle(("CSV1", "CSV2"))
     new = [f'memory_mb = {growth.memory_mb}, owner = "{growth.host}", volume = "{next(volumes)}"' for growth in added]
-    return design(hosts, [*vms, *new], SHARE, profile="ws2022")
+    return design(hosts, [*vms, *new], SHARE, "[properties]\nauto_balancer_mode = 0", profile="ws2022")
 
 
 def survives(hosts: Sequence[str], vms: Sequence[str], added: Sequence[NewVm], failed: int) -> bool:
@@ -76,6 +76,12 @@ def test_two_hosts_have_room_for_what_one_host_has_left() -> None:
     assert rows(found) == [("1 failed host", "56 GiB", "56 GiB on H2", "1.5")]
     assert found.processor_ratio == 0.5
     assert found.margins[0].exhaustive
+
+
+@pytest.mark.parametrize("mode", [0, 2])
+def test_amounts_name_the_load_balancer_only_if_it_is_on(mode: int) -> None:
+    lab = design([host(64)] * 2, [vm(4, 1)], SHARE, f"[properties]\nauto_balancer_mode = {mode}", profile="ws2022")
+    assert ("auto_balancer_mode" in format_headroom(headroom_of(lab))) == bool(mode)
 
 
 def test_no_room_is_promised_if_quorum_is_lost() -> None:
