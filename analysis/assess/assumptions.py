@@ -205,8 +205,8 @@ def _of_failures(lab: Lab) -> Iterator[str]:
     if lab.witness_server:
         yield f"The witness share is on {lab.witness_server}, inside this cluster, so it fails together with its host."
     yield (
-        "A failure lasts, and no administrator steps in. A VM counts as down if the cluster would pause for more than "
-        f"{HORIZON_US // US_PER_S // 60} minutes before it tries to start it."
+        "A failure lasts, and no administrator steps in. A VM counts as down if, after any resiliency period, the "
+        f"cluster would pause for more than {HORIZON_US // US_PER_S // 60} minutes before it tries to start it."
     )
     if manual := [vm.name for vm in lab.vms if vm.role.policy.priority is Priority.NO_AUTO_START]:
         yield (

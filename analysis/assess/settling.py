@@ -80,6 +80,10 @@ class Unsettled(RuntimeError):
     """The lab was still changing after LIMIT_US."""
 
 
+class SlowMigration(Unsettled):
+    """A live migration was still running after LIMIT_US."""
+
+
 class Pace:
     """Advances a lab in the plain way: every event is simulated, and `settle` runs for a fixed time."""
 
@@ -146,7 +150,10 @@ class FastPace(Pace):
             if not waits:
                 return
             self._skip(min(waits) - self._delay_us)
-        raise Unsettled(f"the cluster was still changing after {LIMIT_US // US_PER_S // 3600} simulated hours")
+        limit = f"{LIMIT_US // US_PER_S // 3600} simulated hours"
+        if self._migrates():
+            raise SlowMigration(f"a live migration was still running after {limit}")
+        raise Unsettled(f"the cluster was still changing after {limit}")
 
     def unskipped(self, at: int) -> int:
         return at + sum(us for when, us in self._skips if when < at)
@@ -155,6 +162,9 @@ class FastPace(Pace):
         """Return True if a group is pending. After HORIZON_US without a change, only a migration is awaited."""
         if self._lab.now - self._horizon_from < HORIZON_US:
             return any(_pending(probe, self._given_up) for probe in self._probes)
+        return self._migrates()
+
+    def _migrates(self) -> bool:
         return any(machine.migrations.streams for machine in self._running_machines())
 
     def _running_machines(self) -> Iterator[Machine]:

@@ -22,7 +22,7 @@ from .conditions import detection_orders, setups, stages_of
 from .orders.placement import HostLoss, placement_of, restart_mb_of
 from .real_cluster import with_failed_parts
 from .result import Assessment, CaseResult, Condition, FailureCase, VmResult
-from .settling import Unsettled
+from .settling import SlowMigration, Unsettled
 from .start_state import StartState, given_up_groups
 from .trial import Transcript, Trial, drained_in
 from .verdicts import ConditionRun
@@ -36,6 +36,9 @@ def _unless_broken(subject: str) -> Iterator[None]:
     """Turn a fault of the simulation into a Failure, so that its exit status is not taken for a verdict."""
     try:
         yield
+    except SlowMigration as error:
+        remedy = "check the `speed` and `migration_limit` of the networks, and the `active_mb` of the VMs"
+        raise Failure(Exit.INCONCLUSIVE, f"cannot assess {subject}: {error}", remedy) from error
     except (InvariantViolation, Unsettled) as error:
         remedy = "this is a bug in hvcluster; please report it with the lab file"
         raise Failure(Exit.INCONCLUSIVE, f"cannot assess {subject}: {error}", remedy) from error

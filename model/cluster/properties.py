@@ -145,7 +145,9 @@ class Properties:
     retry_period_on_failure_ms: int = _property(
         3_600_000, "How long the cluster waits before trying to bring a Failed group online again.", (1_000, 86_400_000)
     )
-    pending_timeout_ms: int = _property(180_000, "The time limit for a disk or VM to come online.", (1_000, 3_600_000))
+    pending_timeout_ms: int = _property(
+        180_000, "The time limit for a disk or VM to come online, not counting the VM's usual boot.", (1_000, 3_600_000)
+    )
     path_loss_grace_ms: int = _property(
         5_000, "How long a node keeps its VMs running after it loses all paths to the array.", (500, 600_000)
     )

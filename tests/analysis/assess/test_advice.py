@@ -21,6 +21,7 @@ from analysis.assess.headline import headline, score_of
 from analysis.assess.result import Assessment, DownReason, FailureCase, FailureKind, SingleFailure, Verdict
 from analysis.assess.simulation import simulate
 from frontends.cli import run
+from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab import lab_file
 from model.lab.lab import Lab
@@ -215,6 +216,16 @@ def test_fault_of_the_simulation_is_no_verdict(monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(Failure) as raised:
         simulate(parse(cluster([{}, {}, {}], [{}])), [])
     assert raised.value.status is Exit.INCONCLUSIVE
+
+
+def test_endless_migration_names_the_keys_to_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(settling, "LIMIT_US", 120 * US_PER_S)
+    slow = [{"name": "Slow", "migration_limit": "1Mbit"}]
+    lab = parse(cluster([{}, {}], [{"owner": "H1", "dirty_mb_per_s": 0}], cluster_network=slow))
+    with pytest.raises(Failure) as raised:
+        simulate(lab, [FailureCase(SingleFailure(FailureKind.DRAIN, "H1"))])
+    assert raised.value.status is Exit.INCONCLUSIVE
+    assert "migration_limit" in raised.value.remedy
 
 
 def test_failover_to_hosts_without_the_switch_is_assessed_as_it_runs() -> None:
