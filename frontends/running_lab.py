@@ -115,6 +115,7 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     links = (cut for cut in cuts if any(nodes[node].name == target_of(cut) for node in up))
     faults = (*_faults(snapshot, up), *links, *waiting)
     lab = _with_link_assumptions(lab_to_assess(current), snapshot)
+    lab = replace(lab, measured_spaces=tuple((row.lun, row.space) for row in best.volumes))
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
     return lab, StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
@@ -181,7 +182,7 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
         lab, _ = running_lab(snapshot)
         sized = tuple(replace(lun, size_bytes=blocks[lun.id] * BLOCK_BYTES) for lun in lab.luns)
         nodes = tuple(_with_transports(node, snapshot) for node in lab.nodes)
-        labs.append(replace(lab, nodes=nodes, luns=sized, assumptions=(), witness_server=""))
+        labs.append(replace(lab, nodes=nodes, luns=sized, assumptions=(), witness_server="", measured_spaces=()))
     return at_time_scale(_combined(labs), 1.0)
 
 

@@ -14,7 +14,6 @@ from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import domains
 from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess
 from model.scenario.targets import ARRAY, BUS, RACK, SITE
-from model.storage.space import initial_space
 
 from .real_cluster import consequences, failed_parts, network_failures, witness_fault, witness_name
 from .result import FailureCase, FailureKind, PairOrder, SingleFailure
@@ -78,7 +77,7 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
     for volume in cluster.volumes:
         yield FailureKind.VOLUME, volume.name, [HideLun(lun=volume.lun)]
     for volume in cluster.volumes:
-        space = initial_space(volume, cluster.groups)
+        space = lab.space_of(volume)
         if space.grows:
             # If the volume has room for its disks at their full size, growth is a case without any fault.
             faults = [Submit(op.FillVolume(volume.name))] if space.overcommitted else []

@@ -15,7 +15,6 @@ from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
-from model.storage.space import initial_space
 from model.values import replace
 
 from .real_cluster import with_failed_parts, with_ignored_keys
@@ -143,7 +142,7 @@ def _with_ignored_keys(form: LabForm, described: Lab) -> LabForm:
 def _with_unsized_disks(running: Lab, described: Lab) -> Lab | None:
     """Return a lab that knows which disks on growing volumes have only a default size, or None if there is none."""
     definition = running.definition("")
-    growing = {volume.lun for volume in definition.volumes if initial_space(volume, definition.groups).grows}
+    growing = {volume.lun for volume in running.volumes if running.space_of(volume).grows}
     unsized = {definition.present_name(vm.name): vm.unsized_luns for vm in described.vms}
     vms = []
     for vm in running.vms:

@@ -23,7 +23,6 @@ from model.formats.counts import count
 from model.formats.wording import format_size, listed
 from model.lab.lab import Lab, LabNode
 from model.links.carried import with_witness_link_only
-from model.storage.space import initial_space
 from model.values import replace
 from node.core.placement.placement import bond_name
 
@@ -275,26 +274,35 @@ def _second_path(problem: Problem) -> Iterator[Change]:
 
 def _grow_volumes(problem: Problem) -> Iterator[Change]:
     lab = problem.lab
-    groups = lab.definition("").groups
     names = []
     cmdlets = []
     edits = []
     volumes = []
+    has_checkpoints = False
     for volume in lab.volumes:
-        space = initial_space(volume, groups)
+        space = lab.space_of(volume)
         if not space.overcommitted:
             volumes.append(volume)
             continue
         size_bytes = space.committed * BLOCK_BYTES
         get_volume = get("Get-Volume", volume.name, "FileSystemLabel")
         names.append(volume.name)
+        has_checkpoints = has_checkpoints or space.checkpoints > 0
         cmdlets.append(f"{get_volume} | Get-Partition | Resize-Partition -Size {size_bytes}")
         edits.append(LabEdit("[[volume]]", {"size": format_size(size_bytes)}, (volume.name,)))
         volumes.append(replace(volume, blocks=space.committed))
+    title = f"Grow {listed(names)} to the maximum size of the disks"
+    why = "The dynamically expanding disks can grow beyond the volume, which pauses every VM on it."
+    if has_checkpoints:
+        title += " and their checkpoints"
+        why = (
+            "After a checkpoint, every write takes new space, even on a fixed disk. A full volume pauses every VM on "
+            "it. Removing the checkpoints may be enough."
+        )
     if names:
         yield Change(
-            f"Grow {listed(names)} to the maximum size of the disks",
-            "The dynamically expanding disks can grow beyond the volume, which pauses every VM on it.",
+            title,
+            why,
             Effort.UPGRADE,
             tuple(cmdlets),
             tuple(edits),

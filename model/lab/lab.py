@@ -31,6 +31,7 @@ from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
 from model.scenario import targets
 from model.storage.scsi import Transport
+from model.storage.space import Space, initial_space
 from model.values import replace
 from model.vms.guest_network import FixedPort, FloatingAddress, guest_port_name
 
@@ -261,6 +262,13 @@ class Lab:
     accepted_failures: tuple[str, ...] = ()
     is_guest_cluster: bool = False
     """Whether this is a guest cluster that is assessed by itself, with the `accepted_failures` of its hosts."""
+    measured_spaces: tuple[tuple[LunId, Space], ...] = ()
+    """The use of each volume of a running lab. It includes checkpoints and detached disks, which no lab file has."""
+
+    def space_of(self, volume: VolumeDefinition) -> Space:
+        """Return the use of a volume: as measured in a running lab, or else before any VM has written to it."""
+        measured = dict(self.measured_spaces).get(volume.lun)
+        return initial_space(volume, self.groups) if measured is None else replace(measured, size=volume.blocks)
 
     @property
     def own_witness(self) -> FileWitnessKind | None:

@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import Value
 
-from .impairment import Impairment, Traffic, in_force, transit
+from .impairment import PING_BYTES, Impairment, Traffic, in_force, transit
 
 WITNESS_END: Final = "witness"
 
@@ -106,8 +106,14 @@ class LinkRule(Value):
 
     @property
     def is_cut(self) -> bool:
-        """Whether no message passes until the link is healed. That is also so if it loses every one."""
-        return self.impairment is None or (self.impairment.loss == 1 and not self.impairment.lasts_us)
+        """Whether the link is down until it is healed.
+
+        That is also so if it loses every message, or if it is a storage path whose MTU stops its pings.
+        """
+        if self.impairment is None:
+            return True
+        stops_pings = self.kind is LinkKind.ARRAY and 0 < self.impairment.max_bytes < PING_BYTES
+        return (self.impairment.loss == 1 or stops_pings) and not self.impairment.lasts_us
 
     def hops(self) -> Iterator[Hop]:
         for end in self.ends:

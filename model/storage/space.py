@@ -6,7 +6,7 @@ takes what its VM has written. A checkpoint freezes the disk, so later writes ta
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import chain
 from typing import Final
 
@@ -35,7 +35,7 @@ class Space(Value):
         disks: The space that the base layers and saved states take now.
         checkpoints: The space that the differencing layers take.
         filler: The size of the file that the `fill_volume` fault wrote.
-        committed: The space that the virtual disks take once every dynamically expanding disk has its maximum size.
+        committed: The space in use, without saved states, once the VMs have written every sector of their disks.
         grows: Whether the volume holds anything other than fixed disks.
     """
 
@@ -86,13 +86,31 @@ def layer_space(disk: VirtualDisk, found: FoundDisk | None) -> list[int]:
     return [base, *(CHECKPOINT_BLOCKS + whole_clusters(blocks) for blocks in used[1:])]
 
 
-def volume_space(size: int, disks: Iterable[tuple[VirtualDisk, FoundDisk | None]], filler: int = 0) -> Space:
-    """Return the use of a volume of `size` blocks that holds these disks and a file of `filler` blocks."""
-    used = checkpoints = committed = 0
+def _maximum_space(disk: VirtualDisk, found: FoundDisk | None) -> int:
+    """Return the space that a disk takes once its VM has written every sector. Only the leaf can grow."""
+    if found is None or found.tree.leaf == found.tree.base.first:
+        leaf_index, full_leaf = 0, HEADER_BLOCKS + disk.blocks
+    else:
+        leaf_index = [layer.first for layer in found.tree.layers].index(found.tree.leaf)
+        full_leaf = CHECKPOINT_BLOCKS + whole_clusters(found.tree.blocks)
+    layers = layer_space(disk, found)
+    layers[leaf_index] = full_leaf
+    return sum(layers)
+
+
+def volume_space(
+    size: int, disks: Iterable[tuple[VirtualDisk, FoundDisk | None]], filler: int = 0, detached: Collection[int] = ()
+) -> Space:
+    """Return the use of a volume of `size` blocks that holds these disks and a file of `filler` blocks.
+
+    `detached` has the ids of the disks that no VM writes to.
+    """
+    used = checkpoints = 0
+    committed = filler
     grows = filler > 0
     for disk, found in disks:
         base, *differencing = layer_space(disk, found)
-        committed += HEADER_BLOCKS + disk.blocks
+        committed += base + sum(differencing) if disk.id in detached else _maximum_space(disk, found)
         used += base
         checkpoints += sum(differencing)
         if found is not None and found.tree.saved is not None:

@@ -91,7 +91,7 @@ def assess(
 
     Assesses each failure of the cluster that FILE describes. Without FILE, starts from the current state of the
     running lab, which is not disturbed. The kinds of failure are host, site, rack, link, witness, array, volume,
-    growth (of dynamically expanding disks), network, path and drain.
+    growth (of dynamically expanding disks and checkpoints), network, path and drain.
 
     A cluster survives a failure if it keeps quorum and every VM runs again, whichever node leads and in whatever order
     the VMs are placed. Otherwise the verdict is "depends on placement", "fails" or "not assessed". --require accepts

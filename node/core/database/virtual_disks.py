@@ -186,8 +186,10 @@ class VirtualDisks:
     def space(self, volume: Volume, newer: Iterable[FoundDisk] = ()) -> Space:
         """Return the use of a volume, including the disks that are moving to it. `newer` overrides reports."""
         counted = {found.tree.disk: found for found in newer if found.used}
-        disks = ((disk, counted.get(disk.id) or self.found(disk)) for _, disk in self.disks_on(volume.lun))
-        return volume_space(volume.blocks, disks, volume.filler)
+        stored = self.disks_on(volume.lun)
+        disks = ((disk, counted.get(disk.id) or self.found(disk)) for _, disk in stored)
+        detached = {disk.id for user, disk in stored if user.definition.name in self.stand_ins}
+        return volume_space(volume.blocks, disks, volume.filler, detached)
 
     def room_problem(self, report: ReportDisks) -> str:
         """Return why the open move must not switch, given what the disks hold now, or "" (decision 0035)."""

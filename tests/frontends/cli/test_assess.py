@@ -62,12 +62,14 @@ def test_scenario_is_replaced_only_until_it_is_edited(tmp_path: Path) -> None:
     assert (hvc(*command).returncode, scenario.read_text()) == (Exit.REFUSED, edited)
 
 
-@pytest.mark.parametrize("link", ["network", "witness"])
-def test_link_that_loses_everything_counts_as_cut(tmp_path: Path, link: str) -> None:
+@pytest.mark.parametrize(
+    ("link", "fault"), [("network", "--loss=100%"), ("witness", "--loss=100%"), ("array", "--mtu=500")]
+)
+def test_link_that_loses_everything_counts_as_cut(tmp_path: Path, link: str, fault: str) -> None:
     with running(Lab(Hvc(tmp_path), "DESIGN", design_text(["", ""], ['owner = "H1"'], 'timing = "lab"', SHARE))) as lab:
         command = ("assess", "--only=host:H1", "--require=hosts")
         lab.ok(*command)
-        lab.ok("degrade", "H2", link, "--loss=100%")
+        lab.ok("degrade", "H2", link, fault)
         assert lab.run("status", "--check").returncode == 1
         assessed = lab.run(*command)
         assert assessed.returncode == Exit.FAILED
@@ -83,10 +85,46 @@ def test_vm_that_the_cluster_has_given_up_on_is_down_before_any_failure(tmp_path
         assessed = lab.run(*command)
         assert assessed.returncode == Exit.FAILED
         assert [vm["name"] for vm in json.loads(assessed.stdout)["already_down"]] == ["V1"]
+        assert "apart from 1 VM that cannot run" in lab.ok("assess", "--only=hosts")
         lab.ok("online", "V1")
         lab.ok(*command)
         lab.ok("cut", "H1", "bus:A")
         assert lab.run("status", "--check").returncode == Exit.FAILED, "even before a node has noticed the cut"
+
+
+def _small_volume(dynamic: str) -> str:
+    """Return a lab whose volume has 8 MiB more than its two VMs can need."""
+    return f"""
+cluster = {{ name = "DESIGN", timing = "lab" }}
+node = [{{ name = "H1" }}, {{ name = "H2" }}]
+san = {{ paths = 2 }}
+witness = {{ lun = 1 }}
+lun = [{{ id = 1, size = "16 MiB" }}, {{ id = 2, size = "40 MiB" }}]
+volume = [{{ name = "CSV1", lun = 2 }}]
+vm = [
+    {{ name = "V1", volume = "CSV1", size = "16 MiB" }},
+    {{ name = "V2", volume = "CSV1", size = "16 MiB", dynamic_disk = {dynamic} }},
+]
+"""
+
+
+def test_checkpoint_that_can_fill_its_volume_fails_assess_and_chaos(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "DESIGN", _small_volume(dynamic="false"))) as lab:
+        lab.ok("add", "checkpoint", "V1")
+        assert lab.run("assess", "--require=growth").returncode == Exit.FAILED
+        attacked = lab.run("chaos", "--minutes=0.05", f"--save={tmp_path / 'run.toml'}")
+        assert attacked.returncode == Exit.FAILED
+        assert "grow CSV1 to the maximum size of the disks and their checkpoints" in " ".join(attacked.stdout.split())
+        lab.ok("volume", "grow", "CSV1", "49MiB")
+        lab.ok("assess", "--require=growth")
+
+
+def test_detached_disk_counts_with_the_space_that_it_takes_now(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "DESIGN", _small_volume(dynamic="true"))) as lab:
+        lab.ok("add", "vhd", "CSV1", "--file-name=thin.vhdx", "--size=12MiB", "--dynamic")
+        lab.ok("assess", "--require=growth")
+        lab.ok("add", "vhd", "CSV1", "--file-name=thick.vhdx", "--size=12MiB")
+        assert lab.run("assess", "--require=growth").returncode == Exit.FAILED
 
 
 def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
