@@ -69,7 +69,7 @@ def headline_sentences(assessment: Assessment) -> list[str]:
         if any(result.case.second for result in assessment.results):
             cases = f"{score.counted:,} failures and pairs of failures"
         if assessment.already_down:
-            cases += f", apart from {count(len(assessment.already_down), 'VM')} that cannot run even now"
+            cases += f", apart from {count(len(assessment.already_down), 'VM')} down before any failure"
         if score.counted > 1 and score.survived == score.counted:
             sentences.append(f"Survives all {cases}.")
         else:

@@ -15,7 +15,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.move_types import leaving_by
-from model.cluster.policy import AffinityRule, RestartAction
+from model.cluster.policy import AffinityRule
 from model.cluster.properties import forbids_failover
 from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import MoveKind
@@ -47,7 +47,7 @@ KINDS: Final = {
 """What each category of fault or maintenance operation does."""
 for _kind in FAULTS.values():
     KINDS.update({} if _kind.IS_REPAIR else _kind.CATEGORIES)
-STAYS_FAILED: Final = "its restart action lets it stay Failed"
+STAYS_FAILED: Final = "its restart action or the failover threshold lets it stay Failed"
 NO_MAJORITY: Final = "it leaves no majority of the votes"
 ALL_OTHERS_LEAVE: Final = "that node can keep quorum alone, and all others then leave"
 AIMED_SHARE: Final = 0.8
@@ -160,7 +160,7 @@ def _on_hosts(fault: Fault, hosts: ClusterView, nested: Sequence[ClusterView]) -
         elif loss.group in member_names(cluster.definition):
             risk = risk or _risk(cluster, FaultLoss(nodes=(loss.group,)))
     group = hosts.group(loss.group)
-    if group is not None and group.policy.restart_action is not RestartAction.RESTART_NOTIFY:
+    if group is not None and forbids_failover(group.policy, hosts.properties):
         risk = STAYS_FAILED
     assert hosts.best is not None, "the lab is healthy"
     if len(_tied_to([loss.group], hosts.best.rules)) > 1:

@@ -123,10 +123,13 @@ def coverage_remark(timeline: RunTimeline) -> str:
     """Return the end of a headline, which says what a chaos run leaves out of the design, or ""."""
     design = timeline.design
     if design is None:
+        criteria = timeline.began.criteria
+        if timeline.has_failed_drain and criteria is not None and criteria.watch:
+            return "; a drain has failed, which a watch leaves to your script to check"
         return "; the design was not covered" if timeline.is_aimed else ""
     remark = ""
     if design.spared:
-        remark += f"; not crashed, because restart_action allows no failover: {', '.join(design.spared)}"
+        remark += f"; not crashed, because their policy allows no failover: {', '.join(design.spared)}"
     if design.accepted:
         remark += f"; accepted weaknesses: {', '.join(design.accepted)}"
     return remark

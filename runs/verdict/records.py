@@ -319,7 +319,7 @@ class DesignAssessed(_Record):
     Attributes:
         accepted: The weaknesses that the lab file accepts. They are not injected.
         unknown: Why the running lab may differ from the design in its file.
-        spared: The VMs that are not crashed, because their restart action lets them stay Failed.
+        spared: The VMs that are not crashed, because their policy lets them stay Failed.
     """
 
     failures: tuple[str, ...]

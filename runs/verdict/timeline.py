@@ -129,6 +129,7 @@ class RunTimeline:
         """The VM and its new fencing token, for each reset by an operator."""
         self.interrupting_moves: list[tuple[str, int]] = []
         """The group and the wall time of each planned move that is no live migration."""
+        self.has_failed_drain = False
         self._leaving_us: dict[int, int] = {}  # by the id of the host
         self._left_us: dict[int, int] = {}
         self.end_s = 0.0
@@ -228,6 +229,8 @@ class RunTimeline:
             self._planned_moves.add((fact.about["group"], fact.number("fencing_token")))
         if fact.kind == "GROUP_MOVING" and fact.about.get("type") != "live":
             self.interrupting_moves.append((fact.about["group"], fact.wall_us))
+        if fact.kind == "DRAIN_FAILED" and record.at_s > self.begin_s:
+            self.has_failed_drain = True
         if fact.kind == "VM_ONLINE":
             at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))

@@ -165,7 +165,15 @@ LONG_GRACE = "path_loss_grace_ms = 20000"
 def test_last_line_names_the_vms_that_are_not_crashed_because_of_their_restart_action() -> None:
     verdict = simulated_chaos(design(["", ""], [f"{ON_H1}, {DONT_RESTART}", ON_H1], DISK, TWO_PATHS), SHORT)
     assert verdict.outcome is PASSED
-    assert verdict.headline.endswith("; not crashed, because restart_action allows no failover: V1")
+    assert verdict.headline.endswith("; not crashed, because their policy allows no failover: V1")
+
+
+@pytest.mark.search
+def test_relaxed_failover_threshold_does_not_save_a_vm_that_one_crash_leaves_failed() -> None:
+    vm = f"{ON_H1}, restart_threshold = 0"
+    verdict = simulated_chaos(design(["", ""], [vm], DISK, TWO_PATHS, "[properties]\nFailoverThreshold = 0"), SHORT)
+    assert verdict.outcome is PASSED
+    assert verdict.headline.endswith("; not crashed, because their policy allows no failover: V1")
 
 
 def with_own_lun(vms: list[str], properties: str, hosts: int = 3) -> Lab:
@@ -224,7 +232,7 @@ def test_last_line_names_a_vm_that_is_not_crashed_beside_an_accepted_drain() -> 
     lab = with_accepted_drains(design(["", ""], [f"{ON_H1}, {DONT_RESTART}"], DISK, TWO_PATHS))
     verdict = simulated_chaos(lab, replace(SHORT, seconds=900))
     assert verdict.outcome is PASSED
-    assert verdict.headline.endswith("restart_action allows no failover: V1; accepted weaknesses: drain H1")
+    assert verdict.headline.endswith("their policy allows no failover: V1; accepted weaknesses: drain H1")
     assert "drain H1" not in {fault.began.text for fault in verdict.timeline.faults.values()}
 
 

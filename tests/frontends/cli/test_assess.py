@@ -85,7 +85,7 @@ def test_vm_that_the_cluster_has_given_up_on_is_down_before_any_failure(tmp_path
         assessed = lab.run(*command)
         assert assessed.returncode == Exit.FAILED
         assert [vm["name"] for vm in json.loads(assessed.stdout)["already_down"]] == ["V1"]
-        assert "apart from 1 VM that cannot run" in lab.ok("assess", "--only=hosts")
+        assert "apart from 1 VM down before any failure" in lab.ok("assess", "--only=hosts")
         lab.ok("online", "V1")
         lab.ok(*command)
         lab.ok("cut", "H1", "bus:A")

@@ -194,6 +194,14 @@ def test_watch_takes_a_quick_migration_as_the_cause_of_its_gap(lab: Lab) -> None
     assert [fault["kind"] for fault in result["faults"]] == ["move"]
 
 
+def test_last_line_of_a_watch_mentions_a_drain_that_has_failed(lab: Lab) -> None:
+    lab.ok("set", "group", "D1", "possible=HyperV-1")
+    script = f'hvc() {{ "{PROGRAM}" "$@"; }}; hvc drain HyperV-1; hvc resume HyperV-1'
+    assert "a drain has failed" in " ".join(lab.ok("chaos", "--watch", f"--workload={script}").split())
+    later = lab.ok("chaos", "--watch", f'--workload="{PROGRAM}" drain HyperV-2')
+    assert "a drain has failed" not in " ".join(later.split())
+
+
 def test_replay_of_a_watch_without_a_workload_names_what_no_watch_records(lab: Lab) -> None:
     lab.run("chaos", "--watch", "--minutes=0.001")
     criteria = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).criteria
