@@ -154,13 +154,15 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
         defined = _combined([lab_of(snapshot.definition) for snapshot in snapshots])
         design = assessed_design(running, defined)
     else:
-        design = assessed_design(running, described.applied, described.edited)
+        design = assessed_design(running, described.applied)
     if described is None and ignored:
         return replace(design, unknown=f"the lab file sets {listed(ignored)}, which a running lab ignores")
     if (server := share_server(definition)) and not lab.witness_server:
         return replace(design, unknown=f"the witness share is on {server}, which the lab no longer has")
     if described is not None and described.is_invalid:  # a typo must not hide the edits next to it
         return replace(design, unknown=design.unknown or described.unread)
+    if described is not None and described.is_edited:  # together with an operator's changes, any edit can do harm
+        return replace(design, unknown=design.unknown or "the lab file has edits that `hvc up` has not applied")
     unread = "the lab's record cannot be read" if described is None else described.unread
     if unread:
         return replace(design, notes=(*design.notes, f"only the running lab was assessed, because {unread}"))

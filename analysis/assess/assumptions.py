@@ -7,10 +7,12 @@ assumptions of the report are the limits of the model.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from itertools import chain
 from typing import Final
 
 from model.cluster.definition import FileWitnessKind, Role
 from model.cluster.hardware import incompatibilities
+from model.cluster.identity import server_at
 from model.cluster.move_types import SAVED_MB_PER_S
 from model.cluster.networks import are_default
 from model.cluster.policy import Priority, RestartAction
@@ -31,10 +33,10 @@ _WHEREVER_PLACED: Final = (DownReason.STORAGE, DownReason.SPACE, DownReason.NETW
 _LONG_PAUSE: Final = "A volume whose coordinator is lost may pause for longer than `pending_timeout_ms` allows."
 
 
-def qualify(lab: Lab, timing: Timing, result: CaseResult) -> CaseResult:
+def qualify(lab: Lab, timing: Timing, result: CaseResult, running: Collection[str]) -> CaseResult:
     """Return the result with the unconfirmed assumptions on which it rests, and with what is missing for a verdict.
 
-    Nothing is missing if the case fails whatever the unknown values are.
+    Nothing is missing if the case fails whatever the unknown values are. `running` has the groups that run before it.
     """
     topics = {part.kind.value for part in result.case.parts}
     vms = [vm for outcome in result.outcomes if outcome.quorum for vm in outcome.vms]
@@ -49,6 +51,8 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult) -> CaseResult:
         missing += [unknown.text for unknown in lab.unknowns if _affects(unknown, topics)]
     if result.verdict is not Verdict.FAILS:
         missing += [*_pool_gaps(lab, result.case), *_witness_gaps(lab, result.case), *_other_gaps(lab, result.case)]
+        if (doubt := _why_witness_is_doubtful(lab, running)) and _needs_witness(lab, result.case):
+            missing.append(doubt)
         if stopped := _stopped_by_volume_timeout(lab, timing, result.case):
             if staying_down := [vm.name for vm in stopped if vm.policy.restart_action is RestartAction.DONT_RESTART]:
                 missing.append(f"{_LONG_PAUSE} `restart_action` then keeps {listed(staying_down)} down.")
@@ -61,7 +65,7 @@ def may_lack_facts(lab: Lab, timing: Timing) -> bool:
     """Return False if `qualify` can find nothing missing for any failure of hosts."""
     if _volume_may_time_out(timing, arbitrates=True):
         return True
-    return bool(lab.unknowns or lab.pool or lab.witness_server or isolates_hosts(lab, ()))
+    return bool(lab.unknowns or lab.pool or lab.witness_server or _guest_witness(lab) or isolates_hosts(lab, ()))
 
 
 def unsimulated_keys(lab: Lab, result: CaseResult) -> Iterator[str]:
@@ -157,6 +161,22 @@ def _pool_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:
             f"The Storage Spaces Direct pool can lose {count(pool_tolerance(lab), 'host')}. Whether it stays online "
             "without more depends on where its copies are, and on whether a paused host still serves its drives."
         )
+
+
+def _guest_witness(lab: Lab) -> str:
+    """Return the role of a guest cluster that the path of the witness share names, or ""."""
+    roles = list(chain.from_iterable(cluster.groups for cluster in lab.nested))
+    return "" if lab.witness_server else server_at(lab.witness_path, roles, nodes=(), buses=())
+
+
+def _why_witness_is_doubtful(lab: Lab, running: Collection[str]) -> str:
+    """Return why the real witness may have no vote to give, although the lab's own witness has one, or ""."""
+    if role := _guest_witness(lab):
+        return f"{role} serves the witness from a guest cluster on these hosts, which is not modelled. Move the share."
+    is_group = any(group.name == lab.witness_server for group in lab.groups)
+    if is_group and lab.witness_server not in running:
+        return f"{lab.witness_server} serves the witness, but is not running. Start it, or move the share."
+    return ""
 
 
 def _witness_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:
@@ -269,6 +289,8 @@ def _of_placement(lab: Lab) -> Iterator[str]:
     )
     if any(resource.can_collide for role in lab.roles for resource in role.resources):
         yield "A role's program is taken to start on every possible owner, and its port to be free there."
+    if any(node.chassis for node in lab.nodes):
+        yield "The failure of a chassis is not assessed. To assess it, give each chassis a `rack` of its own."
     if any(node.rack or node.chassis for node in lab.nodes):
         yield "Failover prefers the same chassis, rack and site, in that order. Microsoft documents only sites."
     if lab.rules or lab.properties.cluster_enforced_anti_affinity:

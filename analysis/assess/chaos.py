@@ -33,7 +33,7 @@ _PREDICTIONS = {
 }
 
 
-def assessed_design(running: LabForm, described: Lab | None = None, edited: Lab | None = None) -> AssessedDesign:
+def assessed_design(running: LabForm, described: Lab | None = None) -> AssessedDesign:
     """Assess the single failures of a lab for a chaos run. `other_forms` describes the arguments.
 
     Raises:
@@ -68,10 +68,9 @@ def assessed_design(running: LabForm, described: Lab | None = None, edited: Lab 
     if ignored_keys(described.definition("")):
         design = replace(design, needs_placement=True)
     design = _with_guest_clusters(design, running)
-    for form in other_forms(running, described, edited):
+    for form in other_forms(running, described):
         design = _with_form(design, form)
-    forms = (running, described, edited)
-    untried = why_programs_are_untried(*forms) or why_storage_loss_is_untried(*forms)
+    untried = why_programs_are_untried(running) or why_storage_loss_is_untried(running)
     return replace(design, unknown=design.unknown or untried)
 
 

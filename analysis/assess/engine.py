@@ -81,6 +81,7 @@ class Assessor:
         if self._failovers is not None and not self.placement.agrees_with(started.placement):
             started = self._failovers = Failovers(lab, start, last=floating)
         self.own_placement, self.already_down = started.placement, started.already_down
+        self._running = {*started.placement.owners(), *floating} - {vm.name for vm in self.already_down}
         self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
         moves = started.balancing if lab.properties.auto_balancer_mode and not is_balanced else ()
         self.balancer_moves = {move.group: move.target for move in moves if move.group not in floating}
@@ -147,7 +148,7 @@ class Assessor:
         if result.survives:
             result = replace(result, not_assessed=self._balancer_risks(case))
         result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
-        return qualify(self._lab, self._timing, result)
+        return qualify(self._lab, self._timing, result, self._running)
 
     def scope_of(self, results: Iterable[CaseResult]) -> PlacementScope | None:
         """Return the placements for which the survived ones of this assessor's `results` hold, or None without any."""

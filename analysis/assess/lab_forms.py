@@ -10,7 +10,6 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
 from model.cluster.properties import forbids_failover
-from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.formats.wording import listed
 from model.lab.lab import Lab
@@ -40,13 +39,12 @@ def ignored_keys(definition: ClusterDefinition) -> list[str]:
     return [key for key in definition.omitted_keys if key != "[[assumption]]"]
 
 
-def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> Iterator[LabForm]:
-    """Yield the forms that differ from a running lab. All but that of `edited` keep the operator's other changes.
+def other_forms(running: LabForm, described: Lab) -> Iterator[LabForm]:
+    """Yield the forms that differ from a running lab. They keep the operator's other changes.
 
     Args:
         running: The lab, with each group's `owner` set to where it runs.
         described: The lab of the file that the last `hvc up` has read.
-        edited: The lab of the present file, if that differs.
     """
     form = _with_stopped_groups(running)
     if form.difference:
@@ -60,45 +58,24 @@ def other_forms(running: LabForm, described: Lab, edited: Lab | None = None) -> 
     if _owners(lab) != _owners(form.lab):
         starts = {name: replace(start, is_placed=False, running=frozenset()) for name, start in form.starts.items()}
         yield LabForm(lab, starts, "with the VMs placed as in the lab file")
-    if edited is not None:
-        yield LabForm(edited, difference="with the edits of the lab file that `hvc up` has not applied")
 
 
-def why_programs_are_untried(running: LabForm, described: Lab, edited: Lab | None = None) -> str:
-    """Return why a run cannot crash a program that a role of the design has, or "". Takes what `other_forms` takes."""
+def why_programs_are_untried(running: LabForm) -> str:
+    """Return why a run cannot crash a program that a role of the design has, or ""."""
     for group in chain.from_iterable(_stopped_groups(running).values()):
         for resource in group.resources:
             if resource.runs_program:
                 return f"{group.name} is offline, so the run cannot show that {resource.name!r} survives a crash"
-    applied = [resource for _, resource in _programs(described)]
-    for role, resource in _programs(edited or described):
-        if not any(map(resource.runs_like, applied)):
-            return (
-                f"`hvc up` has not applied {resource.name!r} of {role}, so the run cannot show that it survives a crash"
-            )
     return ""
 
 
-def why_storage_loss_is_untried(running: LabForm, described: Lab, edited: Lab | None = None) -> str:
-    """Return why a run cannot cut a group that needs it from the array, or "". Takes what `other_forms` takes."""
+def why_storage_loss_is_untried(running: LabForm) -> str:
+    """Return why a run cannot cut a group that needs it from the array, or ""."""
     untried = "so the run cannot show that it survives when its host loses the array"
-    stopped = {group.name for group in _stopped_groups(running).get(running.lab.name, ())}
-    if names := sorted(_without_failover(running.lab) & stopped):
-        return f"{names[0]} is offline and its policy forbids a failover, {untried}"
-    if edited is not None and (names := sorted(_without_failover(edited) - _without_failover(described))):
-        return f"`hvc up` has not applied the policy that forbids a failover of {names[0]}, {untried}"
+    for group in _stopped_groups(running).get(running.lab.name, ()):
+        if group.clustered and forbids_failover(group.policy, running.lab.properties):
+            return f"{group.name} is offline and its policy forbids a failover, {untried}"
     return ""
-
-
-def _without_failover(lab: Lab) -> set[str]:
-    return {group.name for group in lab.groups if group.clustered and forbids_failover(group.policy, lab.properties)}
-
-
-def _programs(lab: Lab) -> Iterator[tuple[str, ResourceDefinition]]:
-    """Yield the resources that run a program of the user's, each with the name of its role."""
-    for cluster in (lab, *lab.nested):
-        for role in cluster.roles:
-            yield from ((role.name, resource) for resource in role.resources if resource.runs_program)
 
 
 def _stop_of(group: Role) -> Action:

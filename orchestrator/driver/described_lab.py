@@ -30,13 +30,13 @@ class DescribedLab:
 
     Attributes:
         applied: The lab that the last `hvc up` has read.
-        edited: The lab that the file has now, if that differs.
+        is_edited: The file now describes something else.
         unread: Why the present file was not read, as a clause, or "".
         is_invalid: The file is there, but it describes no lab.
     """
 
     applied: Lab
-    edited: Lab | None = None
+    is_edited: bool = False
     unread: str = ""
     is_invalid: bool = False
 
@@ -74,4 +74,4 @@ def _read(folder: Path) -> DescribedLab:
         return DescribedLab(earlier, unread=f"{owner} now describes another lab, {present.name}")
     edits = edits_between(LabVersion(earlier, {}), LabVersion(present, {}))
     is_edited = any(not edit.pattern.startswith(_SET_BY_OPTIONS) for edit in edits)
-    return DescribedLab(earlier, present if is_edited else None)
+    return DescribedLab(earlier, is_edited=is_edited)

@@ -240,10 +240,9 @@ def test_policy_that_forbids_a_failover_is_not_passed_untried() -> None:
     lenient = with_own_lun([ON_H1] * 3, "")
     strict = with_own_lun([ON_H1, ON_H1, f"{ON_H1}, {DONT_RESTART}"], "")
     stopped = {strict.name: StartState((Submit(op.Offline("V3", "group")),), "")}
-    assert not assessed_design(LabForm(strict), strict, strict).unknown
+    assert not assessed_design(LabForm(strict)).unknown
     assert not assessed_design(LabForm(lenient, stopped)).unknown
     assert "V3 is offline" in assessed_design(LabForm(strict, stopped)).unknown
-    assert "has not applied" in assessed_design(LabForm(lenient), lenient, strict).unknown
 
 
 @pytest.mark.search
@@ -563,16 +562,12 @@ def test_slow_script_does_not_add_to_the_time_that_vms_may_take() -> None:
 
 
 @pytest.mark.search
-def test_program_that_is_offline_or_not_applied_leaves_the_design_unknown() -> None:
-    def lab_with(command: str) -> Lab:
-        program = f'type = "Generic Application", properties = {{ command_line = "{command}" }}'
-        return with_role_on_h3(design_text(["", "", ""], [ON_H1], DISK, TWO_PATHS), program)
-
-    lab = lab_with("serve")
+def test_program_that_is_offline_leaves_the_design_unknown() -> None:
+    program = 'type = "Generic Application", properties = { command_line = "serve" }'
+    lab = with_role_on_h3(design_text(["", "", ""], [ON_H1], DISK, TWO_PATHS), program)
     stopped = {lab.name: StartState((Submit(op.Offline("Shop", "group")),), "H1")}
-    assert assessed_design(LabForm(lab), lab, lab_with("serve")).unknown == ""
+    assert assessed_design(LabForm(lab)).unknown == ""
     assert assessed_design(LabForm(lab, stopped)).unknown.startswith("Shop is offline")
-    assert "has not applied 'Program' of Shop" in assessed_design(LabForm(lab), lab, lab_with("serve -v")).unknown
 
 
 @pytest.mark.search

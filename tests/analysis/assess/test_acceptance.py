@@ -93,18 +93,6 @@ def test_stopped_vm_does_not_hide_that_the_hosts_lack_memory() -> None:
     assert ("V2" in found.unknown, "host H1" in found.unknown) == (True, True)
 
 
-def test_weakness_of_an_edit_that_was_not_applied_is_unknown() -> None:
-    running = replace(OVERCOMMITTED, vms=OVERCOMMITTED.vms[:1])
-    assert assessed_design(LabForm(running)).unknown == ""
-    assert "host H1" in assessed_design(LabForm(running), edited=OVERCOMMITTED).unknown
-
-
-def test_edit_that_withdraws_an_acceptance_is_unknown() -> None:
-    running = replace(ONE_PATH, accepted_failures=("path A",))
-    assert assessed_design(LabForm(running), edited=running).unknown == ""
-    assert "path A" in assessed_design(LabForm(running), edited=ONE_PATH).unknown
-
-
 @pytest.mark.search
 def test_guest_cluster_is_assessed_with_the_quorum_that_an_operator_has_set() -> None:
     lab = parse(GUESTS)

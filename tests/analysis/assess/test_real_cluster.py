@@ -13,10 +13,14 @@ from analysis.assess.engine import Assessor, assess
 from analysis.assess.headline import score_of
 from analysis.assess.replay import scenario_of
 from analysis.assess.result import PairOrder, Verdict
+from analysis.assess.start_state import StartState
 from frontends.cli import run
+from model import operations as op
+from model.cluster.definition import FileWitnessKind
 from model.errors import Exit
 from model.lab import lab_file
 from model.lab.lab import Lab
+from model.scenario.actions import Submit
 from model.values import replace
 from sim.scenario.run import run as run_scenario
 from tests.analysis.assess.designs import DISK, SHARE, case, design, design_text, reasons, result_of
@@ -181,6 +185,24 @@ def test_witness_fails_with_the_host_that_serves_it(witness: str) -> None:
     results = assess(design(["", ""], [ON_H1], witness), [case("host H1"), case("host H2")]).results
     assert [result.worst.quorum for result in results] == [False, True]
     assert ["fails with its host" in " ".join(result.assumptions) for result in results] == [True, False]
+
+
+def test_witness_on_a_vm_that_is_off_gives_no_vote_to_rely_on() -> None:
+    manual = f'{ON_H1}, priority = "no-auto-start"'
+    assert verdicts(design(["", ""], [manual, ON_H2], ON_V1), "host H2") == [NOT_ASSESSED]
+    assert verdicts(design(["", "", ""], [manual, ON_H2], ON_V1), "host H2") == [SURVIVES]
+    lab = design(["", ""], [ON_H1, ON_H2], ON_V1)
+    stopped = StartState((Submit(op.Offline("V1", "group")),), leader="")
+    assert verdicts(lab, "host H2") == [SURVIVES]
+    assert assess(lab, [case("host H2")], start=stopped).results[0].verdict is NOT_ASSESSED
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("server", "verdict"), [("Orders", NOT_ASSESSED), ("nas", SURVIVES)])
+def test_witness_on_a_role_of_a_guest_cluster_is_not_taken_for_an_outside_one(server: str, verdict: Verdict) -> None:
+    guests = lab_file.parse((ROOT / "examples/labs/guest-cluster.toml").read_text())
+    lab = replace(guests, witness_lun=None, file_witness=FileWitnessKind.FILE_SHARE, witness_path=f"//{server}/w")
+    assert verdicts(lab, "host HV-1") == [verdict]
 
 
 def test_witness_vm_without_an_owner_may_be_on_any_host() -> None:

@@ -341,8 +341,25 @@ def test_run_notices_a_withdrawn_acceptance_and_an_invalid_lab_file(tmp_path: Pa
         invalid = hvc("chaos", *ONE_ROUND)
     finally:
         hvc("down", "--purge")
-    assert (withdrawn.returncode, "survive path A" in withdrawn.stdout) == (Exit.INCONCLUSIVE, True), withdrawn.stdout
+    assert (withdrawn.returncode, "not applied" in withdrawn.stdout) == (Exit.INCONCLUSIVE, True), withdrawn.stdout
     assert (invalid.returncode, "is invalid" in invalid.stdout) == (Exit.INCONCLUSIVE, True), invalid.stdout
+
+
+@pytest.mark.parametrize("edit", ["memory_mb = 8192", 'memory_mb = 4096, restart_action = "dont-restart"'])
+def test_run_does_not_pass_an_edit_that_is_harmless_only_in_the_lab_file(tmp_path: Path, edit: str) -> None:
+    """More memory overflows a host together with the added VM, and the policy needs a fault that the run lacks."""
+    hvc = Hvc(tmp_path)
+    vms = ['owner = "H1", memory_mb = 4096', 'owner = "H2", memory_mb = 8192']
+    text = design_text(["memory_mb = 20480"] * 2, vms, 'timing = "lab"', DISK, "[san]\npaths = 2")
+    (tmp_path / "lab.toml").write_text(text)
+    try:
+        assert hvc("up").returncode == Exit.OK
+        assert hvc("add", "vm", "V3", "--node=H2", "--memory=4GiB").returncode == Exit.OK
+        (tmp_path / "lab.toml").write_text(text.replace("memory_mb = 4096", edit))
+        done = hvc("chaos", *ONE_ROUND)
+    finally:
+        hvc("down", "--purge")
+    assert (done.returncode, "not applied" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
 
 
 @pytest.mark.parametrize("kind", ["drain", "move"])
