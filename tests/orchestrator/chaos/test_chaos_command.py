@@ -119,7 +119,7 @@ def test_users_script_imports_a_module_from_its_own_folder(lab: Lab) -> None:
 def test_vm_at_its_failover_threshold_recovers_and_the_threshold_is_restored(lab: Lab) -> None:
     lab.ok("set", "cluster", "failover_threshold=0")
     for _ in range(2):  # the first crash causes only a restart
-        done = lab.run("chaos", *ONE_ROUND, "--kind=crash-vm")
+        done = lab.run("chaos", *ONE_ROUND, "--kind=crash-vm", "--risky")
         assert done.returncode == Exit.OK, done.stdout
         assert "it had failover_threshold=0" in done.stderr
 
@@ -314,7 +314,7 @@ def test_run_does_not_pass_while_the_lab_file_has_an_edit_with_a_weakness(tmp_pa
         done = hvc("chaos", *ONE_ROUND)
     finally:
         hvc("down", "--purge")
-    assert (done.returncode, "not known to survive path A" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
+    assert (done.returncode, "not applied" in done.stdout) == (Exit.INCONCLUSIVE, True), done.stdout
 
 
 def test_weakness_that_is_added_during_the_run_makes_it_inconclusive(tmp_path: Path) -> None:
@@ -354,7 +354,7 @@ def test_run_does_not_pass_an_edit_that_is_harmless_only_in_the_lab_file(tmp_pat
     (tmp_path / "lab.toml").write_text(text)
     try:
         assert hvc("up").returncode == Exit.OK
-        assert hvc("add", "vm", "V3", "--node=H2", "--memory=4GiB").returncode == Exit.OK
+        assert hvc("add", "vm", "V3", "--node=H2", "--memory=4GiB", "--size=1MiB").returncode == Exit.OK
         (tmp_path / "lab.toml").write_text(text.replace("memory_mb = 4096", edit))
         done = hvc("chaos", *ONE_ROUND)
     finally:
