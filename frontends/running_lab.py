@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from analysis.assess.start_state import StartState
 from model import operations as op
-from model.cluster.definition import ClusterDefinition, initiator_name
+from model.cluster.definition import ClusterDefinition, FileWitnessKind, initiator_name
 from model.cluster.identity import share_server
 from model.cluster.networks import BUS_LETTERS
 from model.cluster.policy import Priority
@@ -36,6 +36,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.nested.drivers import nested_drivers
 from orchestrator.operate.storage import luns
 from orchestrator.recording.process_faults import links_on
 
@@ -50,7 +51,8 @@ SERVICES: Final = (*(BUS + bus for bus in BUS_LETTERS), WITNESS, ARRAY)
 async def read_running_lab(observer: Observer) -> tuple[Lab, StartState]:
     """Query a running lab, and return its `running_lab`. Raises Failure if the lab has no leader."""
     snapshot = await observer.poll_all()
-    lab, start = running_lab(snapshot, list(_cuts(snapshot)))
+    guest_clusters = [guests.definition for guests in nested_drivers(observer.driver)]
+    lab, start = running_lab(snapshot, list(_cuts(snapshot)), guest_clusters)
     if (hosts := observer.driver.hosts) is not None:
         from analysis.assess.acceptance import for_guest_cluster
 
@@ -70,11 +72,13 @@ def _cuts(snapshot: Snapshot) -> Iterator[Fault]:
                 yield from CutLinks(member.name, links).parts(cluster)
 
 
-def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, StartState]:
+def running_lab(
+    snapshot: Snapshot, cuts: Sequence[Fault] = (), guest_clusters: Sequence[ClusterDefinition] = ()
+) -> tuple[Lab, StartState]:
     """Return a lab with the current settings and placement of a running lab, and the rest of its state.
 
-    `cuts` are the nodes' cut links. A node that is frozen, isolated or quarantined counts as dead.
-    Raises Failure if the lab has no leader.
+    `cuts` are the nodes' cut links, and `guest_clusters` those that run on the nodes. A node that is frozen, isolated
+    or quarantined counts as dead. Raises Failure if the lab has no leader.
     """
     best, cluster = snapshot.best, snapshot.definition
     require_cluster(cluster)
@@ -118,7 +122,19 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     lab = replace(lab, measured_spaces=tuple((row.lun, row.space) for row in best.volumes))
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
-    return lab, StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
+    start = StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
+    return lab, replace(start, witness_doubt=_witness_doubt(cluster, lab, guest_clusters))
+
+
+def _witness_doubt(cluster: ClusterDefinition, lab: Lab, guest_clusters: Sequence[ClusterDefinition]) -> str:
+    """Return a sentence if the server of the witness share was removed or is in a guest cluster, or else ""."""
+    from analysis.assess.assumptions import guest_witness_doubt
+
+    if cluster.file_witness is not FileWitnessKind.FILE_SHARE or lab.witness_server:
+        return ""
+    if server := share_server(cluster):
+        return f"The witness share is on {server}, which the lab no longer has. Move the share."
+    return guest_witness_doubt(cluster.settings.share_path, guest_clusters)
 
 
 def _is_given_up(group: GroupView) -> bool:
@@ -144,11 +160,11 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
     from analysis.assess.chaos import assessed_design
     from analysis.assess.lab_forms import LabForm, ignored_keys
 
-    clusters = [running_lab(snapshot) for snapshot in snapshots]
+    hosts, *guests = snapshots
+    clusters = [running_lab(hosts, guest_clusters=[guest.definition for guest in guests]), *map(running_lab, guests)]
     lab = _combined([cluster for cluster, _ in clusters])
     running = LabForm(lab, {cluster.name: start for cluster, start in clusters})
-    definition = snapshots[0].definition
-    ignored = ignored_keys(definition)
+    ignored = ignored_keys(hosts.definition)
     described = described_lab(driver)
     if described is None:  # the definitions still have the first owners
         defined = _combined([lab_of(snapshot.definition) for snapshot in snapshots])
@@ -157,8 +173,6 @@ def design_of(driver: Driver, snapshots: Sequence[Snapshot]) -> AssessedDesign:
         design = assessed_design(running, described.applied)
     if described is None and ignored:
         return replace(design, unknown=f"the lab file sets {listed(ignored)}, which a running lab ignores")
-    if (server := share_server(definition)) and not lab.witness_server:
-        return replace(design, unknown=f"the witness share is on {server}, which the lab no longer has")
     if described is not None and described.is_invalid:  # a typo must not hide the edits next to it
         return replace(design, unknown=design.unknown or described.unread)
     if described is not None and described.is_edited:  # together with an operator's changes, any edit can do harm

@@ -6,11 +6,11 @@ assumptions of the report are the limits of the model.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 from typing import Final
 
-from model.cluster.definition import FileWitnessKind, Role
+from model.cluster.definition import ClusterDefinition, FileWitnessKind, Role
 from model.cluster.hardware import incompatibilities
 from model.cluster.identity import server_at
 from model.cluster.move_types import SAVED_MB_PER_S
@@ -27,16 +27,17 @@ from sim.world.migration_stream import BYTES_PER_S
 from .real_cluster import failed_parts, isolates_hosts, killed_by, pool_tolerance, witness_hosts
 from .result import CaseResult, DownReason, FailureCase, FailureKind, PairOrder, Verdict, VmFate
 from .settling import HORIZON_US
+from .start_state import StartState
 
 PLACEMENT: Final = "placement"
 _WHEREVER_PLACED: Final = (DownReason.STORAGE, DownReason.SPACE, DownReason.NETWORK)
 _LONG_PAUSE: Final = "A volume whose coordinator is lost may pause for longer than `pending_timeout_ms` allows."
 
 
-def qualify(lab: Lab, timing: Timing, result: CaseResult, running: Collection[str]) -> CaseResult:
+def qualify(lab: Lab, timing: Timing, result: CaseResult, witness_doubt: str) -> CaseResult:
     """Return the result with the unconfirmed assumptions on which it rests, and with what is missing for a verdict.
 
-    Nothing is missing if the case fails whatever the unknown values are. `running` has the groups that run before it.
+    Nothing is missing if the case fails whatever the unknown values are. `witness_doubt` is `why_witness_is_doubtful`.
     """
     topics = {part.kind.value for part in result.case.parts}
     vms = [vm for outcome in result.outcomes if outcome.quorum for vm in outcome.vms]
@@ -51,8 +52,8 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult, running: Collection[st
         missing += [unknown.text for unknown in lab.unknowns if _affects(unknown, topics)]
     if result.verdict is not Verdict.FAILS:
         missing += [*_pool_gaps(lab, result.case), *_witness_gaps(lab, result.case), *_other_gaps(lab, result.case)]
-        if (doubt := _why_witness_is_doubtful(lab, running)) and _needs_witness(lab, result.case):
-            missing.append(doubt)
+        if witness_doubt and _needs_witness(lab, result.case):
+            missing.append(witness_doubt)
         if stopped := _stopped_by_volume_timeout(lab, timing, result.case):
             if staying_down := [vm.name for vm in stopped if vm.policy.restart_action is RestartAction.DONT_RESTART]:
                 missing.append(f"{_LONG_PAUSE} `restart_action` then keeps {listed(staying_down)} down.")
@@ -62,10 +63,10 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult, running: Collection[st
 
 
 def may_lack_facts(lab: Lab, timing: Timing) -> bool:
-    """Return False if `qualify` can find nothing missing for any failure of hosts."""
+    """Return False if `qualify` can find nothing missing for any failure of hosts, apart from a witness in doubt."""
     if _volume_may_time_out(timing, arbitrates=True):
         return True
-    return bool(lab.unknowns or lab.pool or lab.witness_server or _guest_witness(lab) or isolates_hosts(lab, ()))
+    return bool(lab.unknowns or lab.pool or lab.witness_server or isolates_hosts(lab, ()))
 
 
 def unsimulated_keys(lab: Lab, result: CaseResult) -> Iterator[str]:
@@ -163,20 +164,26 @@ def _pool_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:
         )
 
 
-def _guest_witness(lab: Lab) -> str:
-    """Return the role of a guest cluster that the path of the witness share names, or ""."""
-    roles = list(chain.from_iterable(cluster.groups for cluster in lab.nested))
-    return "" if lab.witness_server else server_at(lab.witness_path, roles, nodes=(), buses=())
+def guest_witness_doubt(path: str, guest_clusters: Iterable[Lab | ClusterDefinition]) -> str:
+    """Return a sentence if the `path` of a witness share names a role of a guest cluster, or else ""."""
+    roles = list(chain.from_iterable(cluster.groups for cluster in guest_clusters))
+    role = server_at(path, roles, nodes=(), buses=())
+    if not role:
+        return ""
+    return f"{role} serves the witness from a guest cluster on these hosts, which is not modelled. Move the share."
 
 
-def _why_witness_is_doubtful(lab: Lab, running: Collection[str]) -> str:
-    """Return why the real witness may have no vote to give, although the lab's own witness has one, or ""."""
-    if role := _guest_witness(lab):
-        return f"{role} serves the witness from a guest cluster on these hosts, which is not modelled. Move the share."
+def why_witness_is_doubtful(lab: Lab, start: StartState | None, running: Collection[str]) -> str:
+    """Return why the real witness may have no vote to give, although the lab's own witness has one, or "".
+
+    `running` has the groups that run before any failure.
+    """
+    if start is not None and start.witness_doubt:
+        return start.witness_doubt
     is_group = any(group.name == lab.witness_server for group in lab.groups)
     if is_group and lab.witness_server not in running:
         return f"{lab.witness_server} serves the witness, but is not running. Start it, or move the share."
-    return ""
+    return "" if lab.witness_server else guest_witness_doubt(lab.witness_path, lab.nested)
 
 
 def _witness_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:

@@ -21,7 +21,14 @@ from .advice import advise
 from .advice_text import commands, describe_state
 from .cases import catalogue_of
 from .conditions import make_leader, take_vote
-from .lab_forms import LabForm, ignored_keys, other_forms, why_programs_are_untried, why_storage_loss_is_untried
+from .lab_forms import (
+    LabForm,
+    ignored_keys,
+    other_forms,
+    stopped_names,
+    why_programs_are_untried,
+    why_storage_loss_is_untried,
+)
 from .result import Assessment, CaseResult, FailureCase, FailureKind, PlacementScope, Verdict, VmFate
 from .trial import NoQuorum
 
@@ -63,7 +70,8 @@ def assessed_design(running: LabForm, described: Lab | None = None) -> AssessedD
         accepted=tuple(map(failure, accepted)),
         hosts=hosts,
         needs_placement=assessment.scope is not PlacementScope.ANY or any(map(_depends_on_placement, weak)),
-        notes=(*acceptance.unknown_names(lab), *_placement_notes(lab, assessment)),
+        notes=tuple(acceptance.unknown_names(lab)),
+        limits=tuple(_limits(running, assessment)),
     )
     if ignored_keys(described.definition("")):
         design = replace(design, needs_placement=True)
@@ -74,10 +82,12 @@ def assessed_design(running: LabForm, described: Lab | None = None) -> AssessedD
     return replace(design, unknown=design.unknown or untried)
 
 
-def _placement_notes(lab: Lab, assessment: Assessment) -> Iterator[str]:
+def _limits(running: LabForm, assessment: Assessment) -> Iterator[str]:
     if assessment.scope is PlacementScope.TODAY:
-        balancer = ", which the load balancer (AutoBalancerMode) can change" * bool(lab.properties.auto_balancer_mode)
-        yield f"the design was assessed only for the present placement of the VMs{balancer}"
+        balancer = ", which the load balancer can change" if running.lab.properties.auto_balancer_mode else ""
+        yield f"assessed only for the present placement of the VMs{balancer}"
+    if stopped := stopped_names(running):
+        yield f"offline, and so only assessed: {listed(stopped)}"
 
 
 def _with_form(design: AssessedDesign, form: LabForm) -> AssessedDesign:

@@ -22,7 +22,7 @@ from model.values import replace
 from sim.faults.run_seed import infrequent_gc
 
 from .any_placement import AnyPlacement
-from .assumptions import may_lack_facts, qualify, unsimulated_keys
+from .assumptions import may_lack_facts, qualify, unsimulated_keys, why_witness_is_doubtful
 from .cases import cases_of, catalogue_of, catalogue_of_case, cuts_vm_network
 from .conditions import stages_of
 from .damage import NeedsSimulation
@@ -81,7 +81,8 @@ class Assessor:
         if self._failovers is not None and not self.placement.agrees_with(started.placement):
             started = self._failovers = Failovers(lab, start, last=floating)
         self.own_placement, self.already_down = started.placement, started.already_down
-        self._running = {*started.placement.owners(), *floating} - {vm.name for vm in self.already_down}
+        running = {*started.placement.owners(), *floating} - {vm.name for vm in self.already_down}
+        self._witness_doubt = why_witness_is_doubtful(lab, start, running)
         self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
         moves = started.balancing if lab.properties.auto_balancer_mode and not is_balanced else ()
         self.balancer_moves = {move.group: move.target for move in moves if move.group not in floating}
@@ -118,7 +119,7 @@ class Assessor:
     def survives(self, case: FailureCase) -> bool:
         """Return `result(case).survives`. For the failure of hosts alone, this is often much faster."""
         losses = None
-        if self._failovers is not None and not may_lack_facts(self._lab, self._timing):
+        if self._failovers is not None and not (self._witness_doubt or may_lack_facts(self._lab, self._timing)):
             catalogue = catalogue_of_case(self._lab, self._catalogue, case)
             losses = self._failovers.only_loses_hosts(stages_of(self._cluster, catalogue, case, ()))
         if (
@@ -148,7 +149,7 @@ class Assessor:
         if result.survives:
             result = replace(result, not_assessed=self._balancer_risks(case))
         result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
-        return qualify(self._lab, self._timing, result, self._running)
+        return qualify(self._lab, self._timing, result, self._witness_doubt)
 
     def scope_of(self, results: Iterable[CaseResult]) -> PlacementScope | None:
         """Return the placements for which the survived ones of this assessor's `results` hold, or None without any."""

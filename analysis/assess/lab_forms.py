@@ -94,6 +94,11 @@ def _stopped_groups(form: LabForm) -> dict[str, list[Role]]:
     return stopped
 
 
+def stopped_names(form: LabForm) -> list[str]:
+    """Return the groups of every cluster that are offline, although they start with their cluster."""
+    return [group.name for group in chain.from_iterable(_stopped_groups(form).values())]
+
+
 def _with_stopped_groups(form: LabForm) -> LabForm:
     """Return a form in which the groups run that are offline, although they start with their cluster."""
     stopped = _stopped_groups(form)
@@ -102,7 +107,7 @@ def _with_stopped_groups(form: LabForm) -> LabForm:
         stops = set(map(_stop_of, stopped[name]))
         kept = tuple(request for request in start.requests if request not in stops)
         starts[name] = replace(start, requests=kept)
-    names = [group.name for group in chain.from_iterable(stopped.values())]
+    names = stopped_names(form)
     return LabForm(form.lab, starts, f"with {listed(names)} running again" if names else "")
 
 

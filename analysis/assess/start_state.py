@@ -22,6 +22,7 @@ class StartState:
         running: The groups that run on their `owner` even if a new cluster would start them elsewhere. A failover can
             break a soft affinity rule, and a new rule moves no group.
         given_up: The groups that have failed, and that the cluster does not restart. `requests` keep them offline.
+        witness_doubt: Why the real witness may have no vote to give, for a reason outside this cluster, or "".
     """
 
     requests: tuple[Action, ...]
@@ -31,6 +32,7 @@ class StartState:
     is_placed: bool = True
     running: frozenset[str] = frozenset()
     given_up: tuple[str, ...] = ()
+    witness_doubt: str = ""
 
     @property
     def degraded(self) -> bool:

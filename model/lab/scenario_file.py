@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -43,6 +43,7 @@ class Scenario:
     If its first step has `at_us`, it begins when the lab starts; otherwise it begins once the lab is healthy. `seed`
     (None for any) applies only to the simulator. `requests_every_s` is the interval between a client's writes.
     `outside_file` is the lab file that the scenario names, if that is not in or below the scenario's own folder.
+    `note` belongs next to the result.
     """
 
     name: str
@@ -53,6 +54,7 @@ class Scenario:
     requests_every_s: float = 1.0
     outside_file: Path | None = None
     criteria: Criteria | None = None
+    note: str = field(default="", compare=False)
 
     @property
     def timed(self) -> bool:
@@ -132,4 +134,5 @@ def _host_failure(name: str, lab: Lab) -> Scenario:
         f"This is a lab file, so it gets a default scenario: {'a cluster is created, ' * lab.bare}the {victim} dies, "
         f"{'every VM must run on the other hosts, ' * fails_over}and the lab must be healthy after the host returns."
     )
-    return Scenario(name, why, lab, steps)
+    note = f"only the {victim} was killed, so the design was not covered; `hvc chaos` and `hvc assess` cover it"
+    return Scenario(name, why, lab, steps, note=note)

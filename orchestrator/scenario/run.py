@@ -287,6 +287,8 @@ async def _play(
     scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, switched_on: float, *, own_lab: bool
 ) -> RunVerdict:
     recorder = judged.recorder
+    if scenario.note:
+        recorder.note(scenario.note)
     recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
     if recorded_scale not in (None, judged.criteria.time_scale):
         recorder.note(f"the limits apply at a time scale of {recorded_scale:g}, and were converted in proportion")

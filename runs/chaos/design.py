@@ -49,6 +49,7 @@ class AssessedDesign:
         spared_guests: The nodes and roles whose random faults would amount to a weakness of their guest cluster.
         unknown: A weakness that no fault of the run can show, or why the design could not be assessed, or "".
         notes: What belongs next to the result.
+        limits: The clauses that narrow a pass, for the last line.
     """
 
     weaknesses: tuple[AssessedFailure, ...] = ()
@@ -58,6 +59,7 @@ class AssessedDesign:
     spared_guests: frozenset[str] = frozenset()
     unknown: str = ""
     notes: tuple[str, ...] = ()
+    limits: tuple[str, ...] = ()
 
     def spared_targets(self, *, of_moves: bool) -> set[str]:
         """Return the targets that no random fault may have, or with `of_moves`, no random drain or move."""

@@ -184,9 +184,11 @@ def _opening_failures(
     # The lab's own votes are a second opinion. No random fault would end quorum, and so none would show this.
     if not (unknown or design.weaknesses or accepted) and (flaws := recorder.timeline.began.flaws):
         unknown = f"{flaws[0]}, although `hvc assess` finds no weakness"
-    recorder.history.add(
-        DesignAssessed(names, accepted, unknown, tuple(dict.fromkeys(spared)), at_s=recorder.clock.now_s())
-    )
+    if unknown:
+        recorder.say(f"this run can fail, but it cannot pass: {unknown}")
+    spared_once = tuple(dict.fromkeys(spared))
+    at_s = recorder.clock.now_s()
+    recorder.history.add(DesignAssessed(names, accepted, unknown, spared_once, design.limits, at_s=at_s))
     for note in design.notes:
         recorder.note(note)
     return failures

@@ -127,7 +127,7 @@ def coverage_remark(timeline: RunTimeline) -> str:
         if timeline.has_failed_drain and criteria is not None and criteria.watch:
             return "; a drain has failed, which a watch leaves to your script to check"
         return "; the design was not covered" if timeline.is_aimed else ""
-    remark = ""
+    remark = "".join(f"; {limit}" for limit in design.limits)
     if design.spared:
         remark += f"; not crashed, because their policy allows no failover: {', '.join(design.spared)}"
     if design.accepted:

@@ -320,12 +320,14 @@ class DesignAssessed(_Record):
         accepted: The weaknesses that the lab file accepts. They are not injected.
         unknown: Why the running lab may differ from the design in its file.
         spared: The VMs that are not crashed, because their policy lets them stay Failed.
+        limits: The clauses that narrow a pass, such as the VMs that are offline.
     """
 
     failures: tuple[str, ...]
     accepted: tuple[str, ...] = ()
     unknown: str = ""
     spared: tuple[str, ...] = ()
+    limits: tuple[str, ...] = ()
 
 
 class FaultsChosen(_Record):

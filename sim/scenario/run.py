@@ -108,7 +108,7 @@ def _run_with_room(scenario: Scenario, seed: int, *, with_verdict: bool, slack_s
     played = scenario
     while True:
         lab = SimulatedScenarioLab(played, seed if scenario.seed is None else scenario.seed, slack_s)
-        notes = []
+        notes = [scenario.note] if scenario.note else []
         if played is not scenario:
             notes.append(f"each client wrote only every {played.requests_every_s:g} s, so that its VM's disk had room")
         result = _play(played, lab, notes, with_verdict=with_verdict)

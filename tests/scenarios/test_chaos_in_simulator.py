@@ -269,8 +269,8 @@ def test_design_that_depends_on_placement_says_that_the_load_balancer_can_change
     vms = [f"{ON_H1}, memory_mb = 3072"] * 2 + ['owner = "H2", memory_mb = 4096']
     tight = design(["memory_mb = 7000"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")
     roomy = design(["memory_mb = 16384"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")
-    assert any("AutoBalancerMode" in note for note in assessed_design(LabForm(tight)).notes)
-    assert not assessed_design(LabForm(roomy)).notes
+    assert any("load balancer" in limit for limit in assessed_design(LabForm(tight)).limits)
+    assert not assessed_design(LabForm(roomy)).limits
 
 
 @pytest.mark.search
@@ -660,3 +660,12 @@ def test_planned_move_from_a_stopping_host_is_no_failover(step: str, outcome: st
     verdict = run(parse("loss", LOSS_OF_THE_OWNER.format(step=step)), with_verdict=True).verdict
     assert verdict is not None
     assert verdict.outcome.value == outcome
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("host_gb", "is_limited"), [(5, True), (8, False)])
+def test_last_line_says_if_a_pass_holds_only_for_the_present_placement(host_gb: int, is_limited: bool) -> None:
+    vms = [f'memory = "{size} GB", owner = "H{owner}"' for size, owner in ((4, 1), (2, 2), (2, 2))]
+    verdict = simulated_chaos(design([f'memory = "{host_gb} GB"'] * 3, vms, SHARE, TWO_PATHS), SHORT)
+    assert verdict.outcome is PASSED
+    assert ("only for the present placement" in verdict.headline) is is_limited

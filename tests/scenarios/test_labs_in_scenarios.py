@@ -149,3 +149,10 @@ def test_simulator_commands_take_a_lab_file(
     """The output uses the lab's own names."""
     assert hvc([str(lab) if word == "LAB" else word for word in command.split()]) == status
     assert expected in "".join(capsys.readouterr())
+
+
+def test_default_scenario_of_a_lab_file_says_that_it_does_not_cover_the_design(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert hvc(["sim", "run", str(ROOT / "examples/labs/two-nodes.toml"), "--seeds=1"]) == Exit.OK
+    assert "the design was not covered" in capsys.readouterr().out

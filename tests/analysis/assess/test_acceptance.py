@@ -91,6 +91,7 @@ def test_stopped_vm_does_not_hide_that_the_hosts_lack_memory() -> None:
     found = assessed_design(running_form(OVERCOMMITTED, StartState((Submit(op.Offline("V2", "group")),), leader="")))
     assert found.weaknesses == ()
     assert ("V2" in found.unknown, "host H1" in found.unknown) == (True, True)
+    assert "offline, and so only assessed: V2" in found.limits
 
 
 @pytest.mark.search

@@ -162,3 +162,19 @@ def test_running_lab_is_assessed_with_its_vms_where_they_are_and_knows_its_guest
     for row in json.loads(done.stdout)["failures"]:
         restarted[row["target"]] = {vm["name"] for vm in row["vms"] if vm["fate"] == "restarted"}
     assert restarted == {"HV-1": {"APP-1", "APP-2"}, "HV-2": set()}
+
+
+def test_share_that_an_operator_puts_on_a_guest_role_is_no_outside_witness(tmp_path: Path) -> None:
+    (tmp_path / "lab.toml").write_text((ROOT / "examples/labs/guest-cluster.toml").read_text())
+    hvc = Hvc(tmp_path)
+    statuses = {}
+    try:
+        assert hvc("up").returncode == Exit.OK
+        for server in ("nas", "Orders"):
+            assert hvc("set", "quorum", f"--file-share-witness=//{server}/witness").returncode == Exit.OK
+            statuses[server] = hvc("assess", "--only=hosts", "--require=hosts").returncode
+        chaos = hvc("chaos", "--minutes=0.01")
+    finally:
+        hvc("down", "--purge")
+    assert statuses == {"nas": Exit.OK, "Orders": Exit.FAILED}
+    assert (chaos.returncode, "Orders serves the witness" in chaos.stdout) == (Exit.INCONCLUSIVE, True), chaos.stdout

@@ -448,10 +448,12 @@ def test_witness_share_stays_on_its_vm_after_a_rename_and_is_unknown_after_a_rem
         renamed = hvc("assess", "--require=hosts")
         for command in ("power Files shut-down", "remove vm Files"):
             assert hvc(*command.split()).returncode == Exit.OK
+        assessed = hvc("assess", "--require=hosts")
         removed = hvc("chaos", *ONE_ROUND)
     finally:
         hvc("down", "--purge")
     assert (renamed.returncode, "share is on Files" in renamed.stdout) == (Exit.FAILED, True), renamed.stdout
+    assert (assessed.returncode, "no longer has" in " ".join(assessed.stdout.split())) == (Exit.FAILED, True), assessed
     assert (removed.returncode, "no longer has" in removed.stdout) == (Exit.INCONCLUSIVE, True), removed.stdout
 
 
