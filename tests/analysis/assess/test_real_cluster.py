@@ -339,3 +339,9 @@ def test_imported_names_and_assumptions_reach_every_output(tmp_path: Path, capsy
     for output in outputs:
         assert "会計 #1" in output
         assert "spread over the hosts" in " ".join(output.split())
+
+
+@pytest.mark.parametrize(("key", "is_named"), [("chassis", True), ("rack", False)])
+def test_report_says_that_the_failure_of_a_chassis_is_not_assessed(key: str, is_named: bool) -> None:
+    lab = design([f'{key} = "A"', f'{key} = "B"'], [ON_H1], SHARE, profile="ws2022")
+    assert any("chassis is not assessed" in text for text in assess(lab).assumptions) is is_named

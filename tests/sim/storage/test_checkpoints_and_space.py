@@ -9,7 +9,7 @@ from model.history.facts import FactKind
 from model.scenario.faults import BreakVm, HoldPath, KillProcess, RepairAll, StartProcess
 from model.status import health
 from model.storage.checkpoints import MAX_CHECKPOINTS
-from sim.checkers.lab_state import lab_state
+from sim.checkers.lab_state import cluster_view, lab_state
 from tests.conftest import amount
 from tests.sim.lab import owners, wait
 from tests.sim.storage.disk_operator import Operator
@@ -112,3 +112,22 @@ def test_cancelled_migration_does_not_resume_vm_on_full_volume() -> None:
     written = lab.world.checker.records("D1")
     wait(lab.world, 10)
     assert lab.world.checker.records("D1") == written
+
+
+def test_only_the_newest_layer_of_several_checkpoints_counts_with_its_full_size() -> None:
+    lab = Operator(volumes=1)
+
+    def committed_blocks() -> int:
+        wait(lab.world, 5)
+        best = cluster_view(lab.world).best
+        assert best is not None
+        return best.volumes[0].space.committed
+
+    without = committed_blocks()
+    lab.perform(op.TakeCheckpoint("D1", "monday"))
+    with_one = committed_blocks()
+    lab.perform(op.TakeCheckpoint("D1", "tuesday"))
+    with_two = committed_blocks()
+    disk_blocks = lab.world.definition.groups[0].disk.blocks
+    assert with_one - without >= disk_blocks
+    assert 0 < with_two - with_one < disk_blocks
