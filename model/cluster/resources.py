@@ -154,8 +154,10 @@ MAX_REQUEST_BYTES: Final = 8 << 20
 HEALTH_PATH: Final = "/.well-known/hvcluster-health"
 """The path of the client check. A VM or role answers `{}` once it has used its disk, or else gives a `reason`.
 
-After a POST there, a role's service returns only what its LUN has.
+After a POST there, a role's service returns only what its LUN has. With the query `FREE_SPACE_QUERY`, it answers
+`{"free_bytes": N}`, even if its disk is full.
 """
+FREE_SPACE_QUERY: Final = "space=free"
 
 
 def disk_name(lun: LunId) -> str:

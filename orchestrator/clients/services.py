@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 import aiohttp
 from aiohttp import ClientResponse, ClientSession
 
-from model.cluster.resources import HEALTH_PATH
+from model.cluster.resources import FREE_SPACE_QUERY, HEALTH_PATH
 from runs.verdict.records import ClientKind, StoredValue
 
 DESCRIPTION: Final = "?check=no"
@@ -20,6 +20,8 @@ DESCRIPTION: Final = "?check=no"
 PAGE: Final = 128
 MAX_ROLE_VALUES: Final = 10_000
 """A role's values are read back in one reply, which must stay small."""
+BYTES_PER_ROLE_VALUE: Final = 8_192
+"""A generous estimate of the space that a role's service needs for one value."""
 TABLE: Final = "hvcluster_probe"
 """The client's table in a Database role, beside those of the user."""
 _REFUSED_UNWRITTEN: Final = ("size", "busy", "full", "booting", "application", "misdirected")
@@ -176,14 +178,11 @@ def _stored_record(record: Mapping[str, Any], prefix: str) -> StoredValue:
 
 
 class RoleClient(WritingClient):
-    """A client of a role's service, whose disk has room for `max_values`, if that is known."""
-
-    def __init__(self, address: str | None, max_values: int | None = None) -> None:
-        super().__init__(address)
-        self._room = min(MAX_ROLE_VALUES, max_values or MAX_ROLE_VALUES)
+    """A client of a role's service."""
 
     async def room(self, session: ClientSession) -> int:
-        return self._room
+        space = await self.get_json(session, f"{HEALTH_PATH.removeprefix('/')}?{FREE_SPACE_QUERY}")
+        return min(MAX_ROLE_VALUES, int(space["free_bytes"]) // BYTES_PER_ROLE_VALUE)
 
     async def read(self, session: ClientSession, prefix: str) -> AsyncIterator[tuple[StoredValue, ...]]:
         async with session.post(self.url + HEALTH_PATH.removeprefix("/")) as response:  # makes it read from its LUN
@@ -204,21 +203,21 @@ class RoleClient(WritingClient):
 class DatabaseClient(RoleClient):
     """Stores each value as a row."""
 
-    async def _execute(self, session: ClientSession, sql: str, value: str) -> Any:
-        """Run a statement with one parameter, creating the table if necessary."""
-        async with session.post(self.url, json={"sql": f"create table if not exists {TABLE} (word text)"}) as response:
-            response.raise_for_status()
-        async with session.post(self.url, json={"sql": sql, "values": [value]}) as response:
-            response.raise_for_status()
-            return await response.json()
+    async def _execute(self, session: ClientSession, sql: str, *values: str) -> Any:
+        """Run a statement, and return its rows."""
+        async with session.post(self.url, json={"sql": sql, "values": values}, raise_for_status=True) as response:
+            return (await response.json())["rows"]
 
     async def write(self, session: ClientSession, value: str) -> int:
+        await self._execute(session, f"create table if not exists {TABLE} (word text)")
         await self._execute(session, f"insert into {TABLE} values (?)", value)
         return 0
 
     async def values(self, session: ClientSession, prefix: str) -> list[str]:
-        reply = await self._execute(session, f"select word from {TABLE} where word like ?", f"{prefix}%")
-        return [str(row[0]) for row in reply["rows"]]
+        if not await self._execute(session, "select name from sqlite_master where name = ?", TABLE):
+            return []
+        rows = await self._execute(session, f"select word from {TABLE} where word like ?", f"{prefix}%")
+        return [str(row[0]) for row in rows]
 
 
 class FileServerClient(RoleClient):
@@ -245,8 +244,8 @@ class FileServerClient(RoleClient):
 class WebServerClient(RoleClient):
     """Stores each value as a page. The server lists no folders, so the client remembers what it has sent."""
 
-    def __init__(self, address: str | None, max_values: int | None = None) -> None:
-        super().__init__(address, max_values)
+    def __init__(self, address: str | None) -> None:
+        super().__init__(address)
         self._published: list[str] = []
 
     async def write(self, session: ClientSession, value: str) -> int:

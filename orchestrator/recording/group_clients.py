@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from typing import Final
 
 from aiohttp import ClientSession
 
@@ -17,9 +16,6 @@ from orchestrator.observe.snapshot import Snapshot
 from runs.recording.groups import ClientChoice, FollowedGroup, FollowedGroups, disk_identity, free_name
 from runs.verdict import records as rec
 from runs.verdict.history import HistoryFile
-
-BLOCKS_PER_ROLE_VALUE: Final = 16
-"""A generous estimate of the space that a role's service needs for one value."""
 
 
 class _NestedClient(ServiceClient):
@@ -117,8 +113,7 @@ class GroupClients(FollowedGroups):
         key = role.key
         service = next((resource.type for resource in role.resources if resource.type in ROLE_CLIENTS), "")
         if service:
-            lun = snapshot.lun(role.disk.lun)
-            return ROLE_CLIENTS[service](None, None if lun is None else lun.blocks // BLOCKS_PER_ROLE_VALUE)
+            return ROLE_CLIENTS[service](None)
         if role.resources:
             self._note(f"{role.name} has no service that a built-in client can use, so only its state is judged")
         elif not role.vm.adapter_connected:

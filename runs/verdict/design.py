@@ -29,8 +29,8 @@ def describe_outcome(timeline: RunTimeline, tried: FailureTried) -> str:
         return f"{listed(tried.down)} {'was' if len(tried.down) == 1 else 'were'} still down after {held}"
     if tried.refusal:
         return tried.refusal
-    if timeline.failing_programs and timeline.has_failed_to_recover(fault):
-        return timeline.failing_programs[0]
+    if timeline.has_failed_to_recover(fault):
+        return next(iter(timeline.failing_programs), "the lab did not recover after the repair")
     in_force = [Gap(fault.began.at_s, fault.repaired_s)]  # a failback after the repair has a gap of its own
     downtime_s = 0.0
     for stats in timeline.clients.values():

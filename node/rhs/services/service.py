@@ -16,7 +16,14 @@ import apsw
 from cheroot import wsgi
 from cheroot.errors import MaxSizeExceeded
 
-from model.cluster.resources import GROUP_KEY_HEADER, HEALTH_PATH, MAX_REQUEST_BYTES, MISDIRECTED, SERVICE_MAGIC
+from model.cluster.resources import (
+    FREE_SPACE_QUERY,
+    GROUP_KEY_HEADER,
+    HEALTH_PATH,
+    MAX_REQUEST_BYTES,
+    MISDIRECTED,
+    SERVICE_MAGIC,
+)
 from node.rhs.lun import DiskGone, LunDevice
 from node.rhs.types import CannotRun
 from runtime.process import origin
@@ -152,6 +159,8 @@ def _guarded(app: App, lun: LunDevice, store: SqliteStore, group_key: str) -> Ap
 
 def _check_disk(environ: Environ, start: StartResponse, lun: LunDevice, store: SqliteStore) -> Iterable[bytes]:
     """Serve HEALTH_PATH. A POST precedes a read-back, which must not be answered from memory."""
+    if environ.get("QUERY_STRING") == FREE_SPACE_QUERY:
+        return reply(start, {"free_bytes": store.free_bytes()})
     if environ["REQUEST_METHOD"] == "POST":
         is_intact = store.revalidate()
     elif store.full:

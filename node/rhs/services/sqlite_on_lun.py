@@ -195,6 +195,12 @@ class SqliteStore:
                 self._connection.set_progress_handler(None)
             return rows, self._connection.total_changes() - before
 
+    def free_bytes(self) -> int:
+        """Return the space that new rows can still take, not counting gaps in the pages that are in use."""
+        ((pages,),) = self.execute("pragma page_count")
+        ((unused_pages,),) = self.execute("pragma freelist_count")
+        return self._files.database.capacity - (int(pages) - int(unused_pages)) * PAGE
+
     def revalidate(self) -> bool:
         """Make the next statements return what the LUN has. Return False if it has lost a part of the header or log."""
         with self._lock:

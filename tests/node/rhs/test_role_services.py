@@ -390,3 +390,35 @@ async def test_read_back_and_client_check_notice_an_erased_lun(owner: Owner, kin
         assert list(await request_errors({"Shop": Address(host, int(port))})) == ["Shop"]
     finally:
         await in_thread(service.terminate)
+
+
+@pytest.mark.parametrize(("free_rows", "has_room"), [(0, False), (16, True)])
+async def test_client_does_not_fill_a_database_that_is_nearly_full(
+    owner: Owner, free_rows: int, has_room: bool
+) -> None:
+    await blank(owner)
+    service = TYPES["Database"]({"disk": owner.address})
+    assert isinstance(service, HttpService)
+    await in_thread(service.online)
+
+    async def succeeds(sql: str) -> bool:
+        async with aiohttp.request("POST", f"http://{service.serves}/", json={"sql": sql}) as response:
+            return response.ok
+
+    try:
+        assert await succeeds("create table ballast (data blob)")
+        for size in (65_536, 8_192, 2_048):
+            async with asyncio.timeout(DEADLINE_S):
+                while await succeeds(f"insert into ballast values (zeroblob({size}))"):
+                    pass
+        assert await succeeds(f"delete from ballast where rowid <= {free_rows}")
+        assert await succeeds("update ballast set data = data where rowid = 17")  # a write clears the mark "full"
+        async with Probe({}, 0.0) as probe:
+            probe.add("Shop", ROLE_CLIENTS["Database"](service.serves))
+            stats = probe.stats["Shop"]
+            assert await probe.until(lambda: stats.successes + stats.failures > 300, DEADLINE_S)
+            await probe.pause()
+            read_back = await probe.verify("Shop")
+        assert (stats.failures, read_back.error, stats.acknowledged > 0) == (0, "", has_room)
+    finally:
+        await in_thread(service.offline)
