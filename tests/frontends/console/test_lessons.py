@@ -49,10 +49,12 @@ def run_step(page: Page, title: str) -> str:
     return page.get_by_role("log").inner_text()
 
 
-def owner(console: Console, group: str) -> str:
+def owner(console: Console, lab: Path, group: str) -> str:
     """Return a group's owner according to the lesson's own cluster."""
-    level = ("--lab", "GUESTS") if group == "Orders" else ()
-    done = console.hvc("get", "group", group, "-o", "json", "--state", str(labs(console)), *level)
+    # The console's folder has a lab of its own, so a temporary lab must be named.
+    cluster = f"{lab.name}/GUESTS" if group == "Orders" else lab.name
+    done = console.hvc("get", "group", group, "-o", "json", "--state", str(lab.parent), "--lab", cluster)
+    assert done.returncode == 0, done.stderr
     return str(json.loads(done.stdout)[0]["owner"])
 
 
@@ -61,7 +63,7 @@ def check_claims(console: Console, lab: Path, text: str) -> int:
     places = re.findall(r"([A-Z]\w+) (?:failed over to|runs in|runs on) ([\w-]+)", text)
     # A step repeats a freeze until the array has rejected a write, so only the last place of a group still holds.
     for group, node in dict(places).items():
-        assert owner(console, group) == node
+        assert owner(console, lab, group) == node
     files = re.findall(r"(\S+\.vhd) \((\d+) MiB", text)
     for name, size in files:
         assert (lab / name).stat().st_size >> 20 == int(size)
