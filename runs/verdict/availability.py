@@ -458,12 +458,17 @@ def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResu
 
 
 def unchecked_work(timeline: RunTimeline, checked: ProgramsChecked) -> Iterator[CheckResult]:
-    """Yield what a run lacks if no command of the user's has used the programs. One that hangs keeps running too."""
-    criteria = timeline.began.criteria or Criteria()
-    has_evidence = criteria.verify or (criteria.workload and not criteria.watch)
-    if checked.lasted and not has_evidence:
-        text = f"nothing has used {listed(checked.lasted)}, and a program also runs while it waits for a stale lock"
-        yield CheckResult(PROGRAMS_WORK, NOT_CHECKED, text, "add a verify command that uses each program")
+    """Yield what a run lacks if no command of the user's has used the programs. One that hangs keeps running too.
+
+    An attack cannot pass without that. A watch or a plain scenario leaves it to the script or the steps of its author.
+    """
+    criteria = timeline.began.criteria
+    if not checked.lasted or (criteria is not None and criteria.uses_programs):
+        return
+    is_attack = criteria is not None and not criteria.watch
+    outcome = INCONCLUSIVE if is_attack else NOT_CHECKED
+    text = f"nothing has used {listed(checked.lasted)}, and a program also runs while it waits for a stale lock"
+    yield CheckResult(PROGRAMS_WORK, outcome, text, "add a verify command that uses each program")
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

@@ -11,7 +11,7 @@ import pytest
 
 from model.errors import Exit
 from runs.chaos.attacker import NOT_FROZEN
-from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST
+from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST, PROGRAMS_WORK
 from runs.verdict.conduct import TESTED
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
@@ -80,6 +80,14 @@ touch lock
 trap 'rm lock; exit 0' TERM
 while :; do sleep 0.2; done
 """
+# Its work is to answer each request in a file. With a stale lock it keeps running, and answers none.
+WAITING_PROGRAM = """
+while [ -e lock ]; do sleep 0.2; {on_stale_lock}; done
+touch lock
+trap 'rm lock; exit 0' TERM
+while :; do [ ! -e request ] || mv request reply; sleep 0.2; done
+"""
+VERIFY_REPLY = "--verify=touch request; timeout 20 sh -c 'until [ -e reply ]; do sleep 0.2; done'"
 UNLOCK_AT_EIGHTH_START = 'echo >>starts; [ "$(wc -l <starts)" -lt 8 ] || rm lock'
 # The parent of the program's resource monitor is its node.
 ONE_HOST_PROGRAM = """
@@ -152,7 +160,21 @@ def test_program_that_uses_up_the_labs_own_threshold_after_a_crash_fails_the_run
 
 def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
     (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock="rm lock"))
-    assert failed_checks(tmp_path, APPLICATION, *SHORT_RUN) == {}
+    assert failed_checks(tmp_path, APPLICATION, "--verify=test -e lock", *SHORT_RUN) == {}
+
+
+def test_program_that_waits_for_a_stale_lock_does_not_pass_with_default_options(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(WAITING_PROGRAM.format(on_stale_lock="true"))
+    status, verdict = attack(tmp_path, APPLICATION, *SHORT_RUN)
+    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [PROGRAMS_WORK])
+
+
+@pytest.mark.parametrize(("on_stale_lock", "expected"), [("true", Exit.FAILED), ("rm lock", Exit.OK)])
+def test_verify_command_decides_whether_a_program_works(tmp_path: Path, on_stale_lock: str, expected: Exit) -> None:
+    (tmp_path / "app.sh").write_text(WAITING_PROGRAM.format(on_stale_lock=on_stale_lock))
+    status, verdict = attack(tmp_path, APPLICATION, VERIFY_REPLY, *SHORT_RUN)
+    assert status == expected
+    assert PROGRAMS_LAST in checks_with("passed", verdict)
 
 
 def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tmp_path: Path) -> None:
@@ -164,7 +186,9 @@ def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tm
 
 def test_default_run_freezes_no_local_host_whose_program_would_block_its_successor(tmp_path: Path) -> None:
     (tmp_path / "app.sh").write_text(EXCLUSIVE_PROGRAM)
-    status, verdict = attack(tmp_path, APPLICATION, "--minutes=0.2", "--seed=2")
+    status, verdict = attack(
+        tmp_path, APPLICATION, "--minutes=0.2", "--seed=2", "--verify=! flock --nonblock lock true"
+    )
     assert status == Exit.OK
     assert NOT_FROZEN in verdict["notes"]
 
@@ -179,7 +203,7 @@ def test_program_that_its_frozen_instance_blocks_makes_the_run_inconclusive(tmp_
 def test_crash_loop_that_ends_in_time_counts_as_downtime(tmp_path: Path) -> None:
     (tmp_path / "app.sh").write_text(LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START))
     status, verdict = attack(tmp_path, APPLICATION, "--max-downtime=18", "--max-recovery=90", *SHORT_RUN)
-    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [DOWNTIME])
+    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [DOWNTIME, PROGRAMS_WORK])
     assert max(verdict["clients"]["Shop"]["gaps_s"]) >= 8 * 3
 
 

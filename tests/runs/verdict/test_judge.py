@@ -615,10 +615,25 @@ def test_check_of_programs_does_not_pass_for_a_later_fault(later_failovers: int,
     assert outcomes[PROGRAMS_LAST] == outcome
 
 
-@pytest.mark.parametrize(("verify", "is_unchecked"), [("", True), ("./use-it.sh", False)])
-def test_last_line_says_that_nothing_has_used_a_running_program(verify: str, is_unchecked: bool) -> None:
-    run = after_a_failover(replace(ATTACK, verify=verify))
+@pytest.mark.parametrize(
+    ("criteria", "outcome"),
+    [
+        (ATTACK, "inconclusive"),
+        (replace(ATTACK, verify="./use-it.sh"), None),
+        (replace(ATTACK, workload="./use-it.sh"), None),
+        (replace(WATCH, workload="./attack.sh"), "not checked"),
+        (replace(WATCH, verify="./use-it.sh"), None),
+    ],
+)
+def test_attack_is_inconclusive_if_nothing_has_used_a_running_program(criteria: Criteria, outcome: str | None) -> None:
+    run = after_a_failover(criteria)
     run.add(rec.ProgramsChecked(("'Program' of D1",)))
     verdict = judge(run.end())
-    assert (PROGRAMS_WORK in [check.name for check in verdict.checks]) is is_unchecked
-    assert (PROGRAMS_WORK in verdict.headline) is is_unchecked
+    assert {check.name: check.outcome.value for check in verdict.checks}.get(PROGRAMS_WORK) == outcome
+    assert (PROGRAMS_WORK in [check.name for check in verdict.problems]) is (outcome == "inconclusive")
+
+
+def test_last_line_of_a_watch_says_that_nothing_has_used_a_running_program() -> None:
+    run = after_a_failover(WATCH)
+    run.add(rec.ProgramsChecked(("'Program' of D1",)))
+    assert PROGRAMS_WORK in judge(run.end()).headline
