@@ -61,11 +61,6 @@ class Criteria(Value, omit_defaults=True):
     reproduces: str = ""
 
     @property
-    def uses_programs(self) -> bool:
-        """Whether a command of the user's can show that the programs of roles work. A watch's workload only attacks."""
-        return bool(self.verify or (self.workload and not self.watch))
-
-    @property
     def commands(self) -> dict[str, str]:
         """The user's programs that the run executes, by key."""
         given = {"workload": self.workload, "verify": self.verify, "client": self.client}

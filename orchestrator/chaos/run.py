@@ -133,8 +133,6 @@ class ChaosRun:
             options.select(await all_attacks(clusters, start), risky=options.risky)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
             _require_working_clients(recorder)
-            if _programs(start) and not options.criteria.uses_programs:
-                recorder.say("this run cannot pass unless --verify or --workload uses the programs of the lab's roles")
             clusters[0].injector.application = run.application
             clusters[0].injector.stale_clients.vms = recorder.vms_with_room
             possible = await all_attacks(clusters, start, run.application)

@@ -174,6 +174,9 @@ async def judged_run(
         if wait_for_service:
             await recorder.until_served(healthy_s)
         recorder.say(f"clients are running: {listed(list(recorder.probe.stats) or ['none'])}")
+        needs_verify = recorder.timeline.began.criteria is not None and not run.criteria.verify
+        if needs_verify and (programs := [str(program) for program in recorder.expected_programs()]):
+            recorder.say(f"this run cannot pass without a verify command that uses {listed(programs)}")
         if run.criteria.client:
             await run.start_application(stack)
         if run.criteria.workload:

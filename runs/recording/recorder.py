@@ -399,11 +399,11 @@ class Recorder(ABC):
         if self.timeline.failing_programs:
             return False
         began_s = report_at_s = self.clock.now_s()
-        while self._expected_programs(roles):
+        while self.expected_programs(roles):
             await self.poll()
             await self.read_facts()
             now_s = self.clock.now_s()
-            runs = self._expected_programs(roles)
+            runs = self.expected_programs(roles)
             waiting = [program for program, run in runs.items() if run is None or not program.has_lasted(run)]
             names = listed([str(program) for program in waiting])
             if not waiting:
@@ -427,7 +427,7 @@ class Recorder(ABC):
             await self.clock.sleep(POLL_S)
         return True
 
-    def _expected_programs(self, roles: Collection[str] = ()) -> dict[ProgramRecord, RunView | None]:
+    def expected_programs(self, roles: Collection[str] = ()) -> dict[ProgramRecord, RunView | None]:
         """Return the user's programs in the groups that should be served, each with its group's instance, if any."""
         expected = {stats.vm for stats in self.timeline.expected_clients()}
         chosen = {name.lower() for name in roles}
@@ -486,7 +486,7 @@ class Recorder(ABC):
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()
-        for program in self._expected_programs():
+        for program in self.expected_programs():
             if program.failures and not self.timeline.failing_programs:
                 self.note(program.describe_failures())
         outages = itertools.chain.from_iterable(self.timeline.program_outages.values())

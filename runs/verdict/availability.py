@@ -458,17 +458,17 @@ def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResu
 
 
 def unchecked_work(timeline: RunTimeline, checked: ProgramsChecked) -> Iterator[CheckResult]:
-    """Yield what a run lacks if no command of the user's has used the programs. One that hangs keeps running too.
+    """Yield what a run lacks if no verify command has used the programs. One that hangs keeps running too.
 
-    An attack cannot pass without that. A watch or a plain scenario leaves it to the script or the steps of its author.
+    A workload does not count, because it must put up with errors while the faults last.
     """
     criteria = timeline.began.criteria
-    if not checked.lasted or (criteria is not None and criteria.uses_programs):
+    if not checked.lasted or (criteria is not None and criteria.verify):
         return
-    is_attack = criteria is not None and not criteria.watch
-    outcome = INCONCLUSIVE if is_attack else NOT_CHECKED
-    text = f"nothing has used {listed(checked.lasted)}, and a program also runs while it waits for a stale lock"
-    yield CheckResult(PROGRAMS_WORK, outcome, text, "add a verify command that uses each program")
+    outcome = NOT_CHECKED if criteria is None else INCONCLUSIVE  # a plain scenario is judged by its steps
+    text = f"no verify command has used {listed(checked.lasted)}, and a program also runs while it waits for a lock"
+    remedy = "use each program in `hvc chaos --verify COMMAND`, or in `verify` of a scenario's `[verdict]`"
+    yield CheckResult(PROGRAMS_WORK, outcome, text, remedy)
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

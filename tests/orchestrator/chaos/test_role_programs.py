@@ -97,6 +97,7 @@ while :; do sleep 0.2; done
 """
 # Like a port, the lock stays with a frozen process, and ends with a killed one.
 EXCLUSIVE_PROGRAM = "exec 9>lock; flock --nonblock 9 && exec sleep 3600"
+VERIFY_LOCKED = "--verify=! flock --nonblock lock true"
 AFTER_ITS_CRASH = "(after kill HV-3)"
 SHORT_RUN = ("--minutes=0.001", "--seed=2")
 WATCHED_CRASH = ("--watch", f"--workload={PROGRAM} kill HV-3; sleep 8; {PROGRAM} start HV-3")
@@ -163,10 +164,21 @@ def test_program_that_one_restart_cures_passes(tmp_path: Path) -> None:
     assert failed_checks(tmp_path, APPLICATION, "--verify=test -e lock", *SHORT_RUN) == {}
 
 
-def test_program_that_waits_for_a_stale_lock_does_not_pass_with_default_options(tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", [SHORT_RUN, WATCHED_CRASH])
+def test_program_that_waits_for_a_stale_lock_does_not_pass(tmp_path: Path, options: tuple[str, ...]) -> None:
     (tmp_path / "app.sh").write_text(WAITING_PROGRAM.format(on_stale_lock="true"))
-    status, verdict = attack(tmp_path, APPLICATION, *SHORT_RUN)
+    status, verdict = attack(tmp_path, APPLICATION, *options)
     assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [PROGRAMS_WORK])
+
+
+def test_scenario_with_a_verdict_says_at_its_start_that_a_program_needs_a_verify_command(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(WAITING_PROGRAM.format(on_stale_lock="true"))
+    (tmp_path / "lab.toml").write_text(LAB.format(resource=APPLICATION.format(folder=tmp_path)))
+    kill = '{ do = "kill", target = "HV-3", expect = { within_s = 300, online = "all" } }'
+    (tmp_path / "crash.toml").write_text(f'why = "The role fails over."\nlab = "lab.toml"\nstep = [{kill}]\n[verdict]')
+    done = Hvc(tmp_path)("run", "--trust", "crash.toml", timeout=600)
+    assert done.returncode == Exit.INCONCLUSIVE
+    assert "cannot pass without a verify command that uses 'Program' of Shop" in done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(("on_stale_lock", "expected"), [("true", Exit.FAILED), ("rm lock", Exit.OK)])
@@ -186,9 +198,7 @@ def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tm
 
 def test_default_run_freezes_no_local_host_whose_program_would_block_its_successor(tmp_path: Path) -> None:
     (tmp_path / "app.sh").write_text(EXCLUSIVE_PROGRAM)
-    status, verdict = attack(
-        tmp_path, APPLICATION, "--minutes=0.2", "--seed=2", "--verify=! flock --nonblock lock true"
-    )
+    status, verdict = attack(tmp_path, APPLICATION, "--minutes=0.2", "--seed=2", VERIFY_LOCKED)
     assert status == Exit.OK
     assert NOT_FROZEN in verdict["notes"]
 
@@ -242,7 +252,7 @@ def test_worker_that_holds_a_lock_ends_with_its_program_and_with_its_host(tmp_pa
     daemon = "setsid --fork sh -c 'exec sleep 600'"  # it inherits the lock
     (tmp_path / "app.sh").write_text(f"exec 9>lock; flock --nonblock 9 || exit 1; {daemon}; exec sleep 600")
     script = "set -e; hvc move Shop HV-2; hvc kill HV-2; sleep 8; hvc start HV-2".replace("hvc ", f"{PROGRAM} ")
-    status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}")
+    status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}", VERIFY_LOCKED)
     assert status == Exit.OK
     assert PROGRAMS_LAST in checks_with("passed", verdict)
 

@@ -28,7 +28,7 @@ ATTACK = Criteria(require_failover=True)
 WATCH = Criteria(watch=True)
 
 
-def after_a_failover(criteria: Criteria = ATTACK) -> ImaginedRun:
+def after_a_failover(criteria: Criteria | None = ATTACK) -> ImaginedRun:
     run = ImaginedRun(criteria)
     run.fail_over()
     return run
@@ -620,12 +620,12 @@ def test_check_of_programs_does_not_pass_for_a_later_fault(later_failovers: int,
     [
         (ATTACK, "inconclusive"),
         (replace(ATTACK, verify="./use-it.sh"), None),
-        (replace(ATTACK, workload="./use-it.sh"), None),
-        (replace(WATCH, workload="./attack.sh"), "not checked"),
+        (replace(ATTACK, workload="./use-it.sh"), "inconclusive"),
+        (replace(WATCH, workload="./attack.sh"), "inconclusive"),
         (replace(WATCH, verify="./use-it.sh"), None),
     ],
 )
-def test_attack_is_inconclusive_if_nothing_has_used_a_running_program(criteria: Criteria, outcome: str | None) -> None:
+def test_run_with_a_program_is_inconclusive_without_a_verify_command(criteria: Criteria, outcome: str | None) -> None:
     run = after_a_failover(criteria)
     run.add(rec.ProgramsChecked(("'Program' of D1",)))
     verdict = judge(run.end())
@@ -633,7 +633,7 @@ def test_attack_is_inconclusive_if_nothing_has_used_a_running_program(criteria: 
     assert (PROGRAMS_WORK in [check.name for check in verdict.problems]) is (outcome == "inconclusive")
 
 
-def test_last_line_of_a_watch_says_that_nothing_has_used_a_running_program() -> None:
-    run = after_a_failover(WATCH)
+def test_last_line_of_a_plain_scenario_says_that_nothing_has_used_a_running_program() -> None:
+    run = after_a_failover(None)
     run.add(rec.ProgramsChecked(("'Program' of D1",)))
     assert PROGRAMS_WORK in judge(run.end()).headline
