@@ -125,6 +125,11 @@ class AppliedLab(Value, kw_only=True):
         )
         return replace(self, state=state, processes=setup)
 
+    @property
+    def host_ids(self) -> dict[str, NodeId]:
+        """The ids of the hosts, by their names in lower case."""
+        return {node.name.lower(): node.id for node in (*self.process_lab.nodes, *self.version.lab.nodes)}
+
     def restarts_for(self, lab: Lab, initial: ClusterDefinition) -> list[str]:
         """Return the running processes that must restart to be configured for `lab`; see `limits.restarts`."""
         running, wanted = self.process_lab, self.with_processes_for(lab, initial).process_lab
@@ -210,7 +215,7 @@ class EditedLab:
         Raises Failure, with the line of each edit that no lab with data can take.
         """
         earlier = applied.version
-        ids = {node.name.lower(): node.id for node in (*applied.process_lab.nodes, *earlier.lab.nodes)}
+        ids = applied.host_ids
         try:
             version = read_after(version, earlier.lab, ids, applied.processes.used_ids, edit)
         except LabInvalid as error:

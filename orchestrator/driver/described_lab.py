@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from model.changes.edits import edits_between
-from model.changes.version import LabVersion
+from model.changes.version import ImageFile, LabVersion, read_after
 from model.errors import Failure
 from model.lab import lab_file
 from model.lab.lab import Lab
+from model.values import replace
 
 from . import applied, compose_projects, ownership, project_record
 from .compose import Compose
@@ -20,8 +21,8 @@ from .driver import Driver
 from .in_container import InContainer
 from .local import Local
 
-_SET_BY_OPTIONS: Final = ("network", "buses", "iscsi", "cluster.time_scale")
-"""The tables and keys in which the options of `hvc up` can make a lab differ from its file."""
+_SET_BY_OPTIONS: Final = ("network", "buses", "iscsi", "cluster.time_scale", "witness.account", "witness.directory")
+"""The tables and keys in which the options of `hvc up`, such as --compose, can make a lab differ from its file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,23 +47,25 @@ def described_lab(driver: Driver) -> DescribedLab | None:
     try:
         match driver:
             case Local():
-                return _read(driver.directory.path)
+                return described_in(driver.directory.path)
             case InContainer():
-                return _read(driver.folder)
+                return described_in(driver.folder)
             case Compose() if project_record.DEFINITION.exists():  # in the project's `console` container
-                return _read(project_record.DEFINITION.parent)
+                return described_in(project_record.DEFINITION.parent)
             case Compose():
                 with tempfile.TemporaryDirectory(prefix="hvc-record-") as folder:
                     compose_projects.copy_out(driver.project, project_record.DEFINITION.parent, Path(folder))
-                    return _read(Path(folder, project_record.DEFINITION.parent.name))
+                    return described_in(Path(folder, project_record.DEFINITION.parent.name))
             case _:
                 return None
     except Failure:
         return None
 
 
-def _read(folder: Path) -> DescribedLab:
-    earlier = applied.load(folder).version.lab
+def described_in(folder: Path) -> DescribedLab:
+    """Return what the record in a folder says, and whether its file has changed. Raises Failure."""
+    record = applied.load(folder)
+    earlier = record.version.lab
     owner = ownership.load(folder, "restore the file")
     if owner is None or not os.path.exists(owner.path):
         return DescribedLab(earlier, unread="this run cannot find the lab file")
@@ -72,6 +75,22 @@ def _read(folder: Path) -> DescribedLab:
         return DescribedLab(earlier, unread=f"{owner} is invalid or unreadable (see `hvc check`)", is_invalid=True)
     if present.name != earlier.name:
         return DescribedLab(earlier, unread=f"{owner} now describes another lab, {present.name}")
-    edits = edits_between(LabVersion(earlier, {}), LabVersion(present, {}))
-    is_edited = any(not edit.pattern.startswith(_SET_BY_OPTIONS) for edit in edits)
-    return DescribedLab(earlier, is_edited=is_edited)
+    return DescribedLab(earlier, is_edited=_is_edited(record, LabVersion.of(present, owner.path)))
+
+
+def _is_edited(record: applied.AppliedLab, present: LabVersion) -> bool:
+    """Return True if `hvc up` would find an edit in the text of the file. It reads the file with the lab's numbers."""
+    try:
+        present = read_after(present, record.version.lab, record.host_ids, record.processes.used_ids)
+    except lab_file.LabInvalid:
+        return True
+    edits = edits_between(_without_contents(record.version), present)
+    return any(not edit.pattern.startswith(_SET_BY_OPTIONS) for edit in edits)
+
+
+def _without_contents(version: LabVersion) -> LabVersion:
+    """Return a version that knows only the paths of its images, since their contents are no part of the design."""
+    images = {}
+    for vm, files in version.images.items():
+        images[vm] = {key: ImageFile(file.path) for key, file in files.items()}
+    return replace(version, images=images)

@@ -18,7 +18,7 @@ from orchestrator.operate.vms.serial_console import SerialConsole
 from orchestrator.waiting import waiting_for
 from runs.recording.limits import REQUEST_S
 from runs.recording.recorder import POLL_S
-from runs.verdict.application import abandoned_addresses
+from runs.verdict.application import unheld_addresses
 from runs.verdict.judge import RunVerdict
 from runs.verdict.records import HOSTS, ConsoleRead
 
@@ -142,8 +142,8 @@ class JudgedRun:
         """Give the guests the time for an application's recovery to take back their floating addresses."""
         end_s = time.monotonic() + self._application_timing.recovery_s
         with waiting_for("a guest to answer for each floating address") as wait:
-            while (abandoned := abandoned_addresses(self.recorder.timeline)) and time.monotonic() < end_s:
-                wait.reason = f"none does for {listed([seen.name for seen in abandoned])}"
+            while (unheld := unheld_addresses(self.recorder.timeline)) and time.monotonic() < end_s:
+                wait.reason = f"none does for {listed([seen.name for seen in unheld])}"
                 await asyncio.sleep(POLL_S)
 
     async def _stop_workload(self) -> None:

@@ -47,6 +47,7 @@ KINDS: Final = {
 """What each category of fault or maintenance operation does."""
 for _kind in FAULTS.values():
     KINDS.update({} if _kind.IS_REPAIR else _kind.CATEGORIES)
+KILLS: Final = ("kill", "kill-site")
 STAYS_FAILED: Final = "its restart action or the failover threshold lets it stay Failed"
 NO_MAJORITY: Final = "it leaves no majority of the votes"
 ALL_OTHERS_LEAVE: Final = "that node can keep quorum alone, and all others then leave"
@@ -271,9 +272,9 @@ def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRoun
     return kill_round(attacks, hardest_host(hosts, cluster))
 
 
-def kill_round(attacks: Sequence[Attack], host: str) -> AttackRound:
-    """Return the kill of a host, as an attack that the lab must survive."""
-    kill = next(attack for attack in attacks if attack.kind == "kill" and attack.target == host)
+def kill_round(attacks: Sequence[Attack], target: str) -> AttackRound:
+    """Return the kill of a host, site or rack, as an attack that the lab must survive."""
+    kill = next(attack for attack in attacks if attack.kind in KILLS and attack.target == target)
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
@@ -298,6 +299,24 @@ def hosts_with(clusters: Sequence[ClusterView], matches: Callable[[ResourceDefin
         guest_nodes = _nodes_with(cluster, matches)
         targets.update(hosts.node_name(vm.owner) for vm in hosts.groups if vm.name in guest_nodes)
     return targets
+
+
+def hosts_with_images(cluster: ClusterView) -> set[str]:
+    """Return the hosts on which a clustered VM with an image runs."""
+    running = (group for group in cluster.groups if group.desired_online and group.clustered)
+    return {cluster.node_name(group.owner) for group in running if group.name in cluster.definition.real_vms}
+
+
+def domains_with_programs(clusters: Sequence[ClusterView]) -> list[str]:
+    """Return the sites and racks in which a role runs a program, except any that has all the hosts."""
+    definition = clusters[0].definition
+    hosts = hosts_with(clusters, lambda resource: resource.runs_program)
+    found = []
+    for name, domain in domains(definition).items():
+        inside = {node.name for node in domain.nodes}
+        if inside & hosts and not inside.issuperset(member_names(definition)):
+            found.append(name)
+    return found
 
 
 def _nodes_with(cluster: ClusterView, matches: Callable[[ResourceDefinition], bool]) -> set[str]:

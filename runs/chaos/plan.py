@@ -25,12 +25,15 @@ from runs.verdict.records import HOSTS, DesignAssessed, FaultsChosen, FaultsPlan
 from . import thresholds
 from .attacker import Attacker
 from .attacks import (
+    KILLS,
     STAYS_FAILED,
     Attack,
     AttackRound,
+    domains_with_programs,
     draw_rounds,
     hardest_host,
     hosts_with,
+    hosts_with_images,
     kill_round,
     opening_round,
     select,
@@ -114,7 +117,7 @@ async def play(
     """
     attacks = plan.select(possible, risky=plan.risky)
     matching = plan.select(possible, risky=True)
-    start = [(await cluster.state()).cluster for cluster in clusters]
+    start = await _views(clusters)
     hosts = start[0]
     design = plan.design
     first_hosts = {group.name: hosts.node_name(group.owner) for group in hosts.groups if group.desired_online}
@@ -143,8 +146,13 @@ async def play(
                 recorder.error(error.text)
             recorder.note("no random fault followed, because the design has already failed")
             return not attacker.is_unrecovered
-        crashed = _hosts_to_crash(design, plan.select(possible, risky=False), start, recorder)
+        survivable = plan.select(possible, risky=False)
+        crashed = _hosts_to_crash(design, survivable, start, recorder)
         await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
+        for domain in _domains_to_crash(survivable, start, recorder):
+            # A program that is no longer there has shown that it can run outside.
+            if domain in domains_with_programs(await _views(clusters)):
+                await attacker.run_singly([kill_round(possible, domain)], fails_back=fails_back)
         await attacker.run_singly(storage_rounds(attacks, hosts), fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
@@ -167,6 +175,10 @@ async def play(
     if left_out := [str(attack) for attack in matching if attack not in attacks]:
         recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
     return not attacker.is_unrecovered
+
+
+async def _views(clusters: Sequence[ChaosCluster]) -> list[ClusterView]:
+    return [(await cluster.state()).cluster for cluster in clusters]
 
 
 def _opening_failures(
@@ -197,14 +209,29 @@ def _opening_failures(
 def _hosts_to_crash(
     design: AssessedDesign, survivable: Sequence[Attack], clusters: Sequence[ClusterView], recorder: Recorder
 ) -> list[str]:
-    """Return the hosts to kill after the opening, since no assessment knows if a program or a port can fail over."""
-    hosts = hosts_with(clusters, lambda resource: resource.can_collide)
+    """Return the hosts to kill after the opening.
+
+    No assessment knows whether a program or a guest survives a crash, or whether a port is free on the next host.
+    """
+    hosts = hosts_with(clusters, lambda resource: resource.can_collide) | hosts_with_images(clusters[HOSTS])
     # The design leaves out the hosts whose VMs do not fail over, such as those with only a guest node.
     may_fail = {attack.target for attack in survivable if attack.kind == "kill"}.union(design.hosts)
     for host in sorted(hosts - may_fail):
-        recorder.note(f"the roles on {host} were not crashed, because the lab need not survive its loss")
+        recorder.note(f"the VMs and roles on {host} were not crashed, because the lab need not survive its loss")
     killed = hardest_host(design.hosts, clusters[HOSTS]) if design.hosts else ""
     return sorted((hosts & may_fail) - {killed})
+
+
+def _domains_to_crash(survivable: Sequence[Attack], clusters: Sequence[ClusterView], recorder: Recorder) -> list[str]:
+    """Return the sites and racks with a program that the lab must survive. Its files may exist only there."""
+    may_fail = {attack.target for attack in survivable if attack.kind in KILLS}
+    found = []
+    for domain in domains_with_programs(clusters):
+        if domain in may_fail:
+            found.append(domain)
+        else:
+            recorder.note(f"no program was made to leave {domain}, because the lab need not survive its loss")
+    return found
 
 
 def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:

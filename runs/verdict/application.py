@@ -11,7 +11,7 @@ from model.formats.wording import format_seconds, listed
 from model.status.health import summarize
 
 from .application_timeline import ApplicationTimeline, ReadFinding
-from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
+from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .gaps import Gap
 from .records import ApplicationWrite, FloatingAddressObserved
 from .timeline import FaultPeriod, RunTimeline
@@ -191,14 +191,21 @@ def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
             at = timeline.time_of_day(seen.at_s)
             text = f"{listed(seen.vms)} kept answering for {seen.name} at {at} UTC ({faults})"
             return CheckResult(ONE_HOLDER, FAILED, text, period=period)
-    for seen in abandoned_addresses(timeline):
-        text = f"no guest has answered for {seen.name} since {timeline.time_of_day(seen.at_s)} UTC"
-        remedy = "see the guests' consoles, or raise --max-recovery"
-        return CheckResult(ONE_HOLDER, FAILED, text, remedy, period=Gap(seen.at_s, timeline.end_s))
+    if problems := [_without_holder(timeline, seen) for seen in unheld_addresses(timeline)]:
+        return worst_of(problems)
     latest = _latest_observations(timeline)
     if unheld := [seen.name for seen in latest if not seen.vms]:
         return CheckResult(ONE_HOLDER, NOT_CHECKED, f"no guest answers for {listed(unheld)}", "see `hvc status`")
     return CheckResult(ONE_HOLDER, PASSED, listed([seen.name for seen in latest]))
+
+
+def _without_holder(timeline: RunTimeline, seen: FloatingAddressObserved) -> CheckResult:
+    """Fail if a VM that had the address should be serving. Whether the other guests should have it is unknown."""
+    text = f"no guest has answered for {seen.name} since {timeline.time_of_day(seen.at_s)} UTC"
+    remedy = "see the guests' consoles, or raise --max-recovery"
+    if _holders(timeline, seen.name).isdisjoint(stats.vm for stats in timeline.expected_clients()):
+        return CheckResult(ONE_HOLDER, INCONCLUSIVE, text, f"start a VM that takes the address, {remedy}")
+    return CheckResult(ONE_HOLDER, FAILED, text, remedy, period=Gap(seen.at_s, timeline.end_s))
 
 
 def _latest_observations(timeline: RunTimeline) -> list[FloatingAddressObserved]:
@@ -210,15 +217,14 @@ def _holders(timeline: RunTimeline, address: str) -> set[str]:
     return set[str]().union(*(seen.vms for seen in timeline.floating if seen.name == address))
 
 
-def abandoned_addresses(timeline: RunTimeline) -> list[FloatingAddressObserved]:
-    """Return the loss of each floating address that no guest has now, although a VM that had it should be serving.
+def unheld_addresses(timeline: RunTimeline) -> list[FloatingAddressObserved]:
+    """Return the loss of each floating address that no guest has now.
 
     A scenario without criteria has none, since its steps may take an address away on purpose.
     """
     if timeline.began.criteria is None:
         return []
-    running = {stats.vm for stats in timeline.expected_clients()}
-    return [seen for seen in _latest_observations(timeline) if not seen.vms and running & _holders(timeline, seen.name)]
+    return [seen for seen in _latest_observations(timeline) if not seen.vms]
 
 
 def check_announcements(timeline: RunTimeline) -> CheckResult:

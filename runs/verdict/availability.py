@@ -19,6 +19,7 @@ from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
 from model.values import replace
 
+from .application import unheld_addresses
 from .application_timeline import APPLICATION
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
@@ -33,6 +34,8 @@ SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
 PROGRAMS_LAST: Final = "hosts: the programs of roles keep running"
 PROGRAMS_WORK: Final = "hosts: the programs of roles do their work"
+ADDRESS_LAG_S: Final = 3 + NOTICE_S
+"""How late a run can learn that a floating address has no holder. The switch asks three times, once a second."""
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
 _KILL_ONE_HOST: Final = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
 
@@ -58,9 +61,9 @@ def _too_few_requests(problem: CheckResult, interval_s: float) -> CheckResult:
     return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=MORE_REQUESTS)
 
 
-def _state_is_too_coarse(result: CheckResult, client: str) -> CheckResult:
-    """Return the result for a limit that a group without requests may or may not have met."""
-    text = f"{result.text}, but only the state of {client} is known, which can be {NOTICE_S:g} s late"
+def _state_is_too_coarse(result: CheckResult, client: str, lag_s: float) -> CheckResult:
+    """Return the result for a limit that a group or an address without requests may or may not have met."""
+    text = f"{result.text}, but only the state of {client} is known, which can be {lag_s:g} s late"
     return replace(result, outcome=INCONCLUSIVE, text=text, remedy="raise the limit, or measure it with --workload")
 
 
@@ -287,10 +290,10 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         return CheckResult(ACCOUNTED, NOT_CHECKED, "no VM or role has a client")
     # The report's table has the whole gaps, and also those of the application.
     without_cause = [(client, gap) for client, gap in timeline.gaps() if not timeline.causes(client, gap)]
-    longest_s = max([longest_s, *(gap.seconds for client, gap in without_cause if client != APPLICATION)])
+    longest_s = max([longest_s, *(gap.seconds for client, gap in without_cause if client in timeline.clients)])
     found = f"the longest gap of unknown cause was {format_seconds(longest_s)}" if longest_s else "no gap lacks a fault"
     text = f"{found}; the limit for those is {limit_s:g} s"
-    if own_s := [gap.seconds for client, gap in without_cause if client == APPLICATION]:
+    if own_s := [gap.seconds for client, gap in without_cause if client not in timeline.clients]:
         found = f"the longest gap of a VM with an unknown cause was {format_seconds(longest_s)}"
         text = f"{found}; this check does not judge the application's, which was {format_seconds(max(own_s))}"
     return CheckResult(ACCOUNTED, PASSED, text)
@@ -348,7 +351,8 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     clients = [stats for stats in timeline.clients.values() if stats.kind is not ClientKind.GUEST_NODE]
     if not clients:
         return CheckResult(DOWNTIME, INCONCLUSIVE, "no VM or role has a client", "start a VM before the run")
-    by_state = [stats.vm for stats in clients if stats.kind is ClientKind.STATE]
+    lags_s = dict.fromkeys(timeline.address_gaps(), ADDRESS_LAG_S)
+    lags_s |= {stats.vm: NOTICE_S for stats in clients if stats.kind is ClientKind.STATE}
     results = []
     for client, gap in sorted(timeline.downtimes(), key=lambda item: -item[1].seconds):
         cause = listed([fault.began.text for fault in timeline.causes(client, gap)] or [NO_FAULT])
@@ -356,7 +360,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
         observed_s = gap.seconds - gap.covered_s(timeline.stalls)
         interval_s = timeline.clients[client].interval_s if client in timeline.clients else 0.0
-        lag_s = NOTICE_S if client in by_state else 0.0
+        lag_s = lags_s.get(client, 0.0)
         doubtful_s = _doubtful_s(timeline, client, gap)
         # The outage may have begun an interval after the last success, and ended an interval before the next.
         if observed_s - doubtful_s - 2 * interval_s - lag_s > limit_s:
@@ -364,7 +368,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         if doubtful_s and observed_s > limit_s:
             result = _may_have_served(result)
         elif lag_s and observed_s + lag_s > limit_s:
-            result = _state_is_too_coarse(result, client)
+            result = _state_is_too_coarse(result, client, lag_s)
         elif observed_s > limit_s:
             result = _too_few_requests(result, interval_s)
         elif gap.seconds > limit_s:
@@ -373,6 +377,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     still_down = [stats.vm for stats in timeline.expected_clients() if stats.error] + timeline.left_offline()
     if timeline.application is not None and timeline.application.open_gap is not None:
         still_down.append(APPLICATION)
+    still_down += [f"the address {seen.name}" for seen in unheld_addresses(timeline)]
     if still_down:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
@@ -388,8 +393,9 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise the limit, or the lab's time scale with it")
     results.append(CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s"))
     result = next((result for result in results if result.outcome is not PASSED), results[0])
-    if by_state and limit_s < NOTICE_S and result.outcome is PASSED:
-        return _state_is_too_coarse(result, by_state[0])
+    for client, lag_s in lags_s.items():
+        if limit_s < lag_s and result.outcome is PASSED:
+            return _state_is_too_coarse(result, client, lag_s)
     return result
 
 
@@ -497,7 +503,7 @@ def _slow_recoveries(timeline: RunTimeline, limit_s: float) -> Iterator[CheckRes
     """Yield a result for each wait for health, and each outage after its last repair, that exceeds a limit."""
     found = [("", Gap(recovery.since_s, recovery.at_s)) for recovery in timeline.recoveries]
     for client, gap in timeline.gaps():
-        if client != APPLICATION:
+        if client in timeline.clients:
             found += [(client, period) for period in timeline.periods_after_repairs(client, gap)]
     interval_s = max((stats.interval_s for stats in timeline.clients.values()), default=0.0)
     for client, period in found:

@@ -381,17 +381,39 @@ class RunTimeline:
         return [stats.vm for stats in self.expected_clients() if not stats.is_served_since(since_s)]
 
     def gaps(self) -> list[tuple[str, Gap]]:
-        """Return every gap that a request has met, with its client. The last may not have ended.
+        """Return every gap of a request or a floating address, with its client. The last may not have ended.
 
         The application's gaps replace those of its members, because its service outlives any of them.
         """
         application = self.application
         members = () if application is None else application.began.members
         found = [] if application is None else [(APPLICATION, gap) for gap in application.gaps]
+        for address, gaps in self.address_gaps().items():
+            found += [(address, gap) for gap in gaps]
         faults_s = self.fault_times_s()
         for name, stats in self.clients.items():
             if stats.kind is not rec.ClientKind.GUEST_NODE and name not in members:
                 found += [(name, gap) for gap in stats.joined_gaps(faults_s)]
+        return found
+
+    def address_gaps(self) -> dict[str, list[Gap]]:
+        """Return the periods between two holders of each floating address, by a phrase such as "the address web".
+
+        An address that the application's client uses is left out, because its requests measure that better.
+        """
+        used = () if self.application is None else self.application.began.endpoints
+        found: dict[str, list[Gap]] = {}
+        lost_s: dict[str, float] = {}
+        for seen in self.floating:
+            if seen.name in used:
+                continue
+            address = f"the address {seen.name}"
+            if seen.vms:
+                gaps = found.setdefault(address, [])
+                if address in lost_s:
+                    gaps.append(Gap(lost_s.pop(address), seen.at_s))
+            elif address in found:
+                lost_s.setdefault(address, seen.at_s)
         return found
 
     def downtimes(self) -> list[tuple[str, Gap]]:

@@ -559,6 +559,23 @@ def test_scenario_leaves_the_link_faults_from_before_it(lab: Lab, step: str) -> 
 
 
 @pytest.mark.needs("qemu-system-x86_64")
+def test_default_run_crashes_a_vm_with_an_image_that_is_not_on_the_hardest_host(tmp_path: Path) -> None:
+    lab = Lab(Hvc(tmp_path), "MIXED")
+    text = IMAGE_AND_ROLE.replace('owner = "HV-1"\n', 'owner = "HV-2"\n')
+    text += '[[vm]]\nname = "Large"\nvolume = "Volume1"\nowner = "HV-1"\nsize = "16 MiB"\n[san]\npaths = 2\n'
+    (tmp_path / "MIXED.toml").write_text(text)
+    (tmp_path / "echo.raw").write_bytes(ECHO_IMAGE)
+    try:
+        started = lab.hvc("up", "--trust", "MIXED.toml")
+        assert started.returncode == Exit.OK, started.stderr
+        done = lab.run("chaos", *ONE_ROUND, "--json")
+    finally:
+        lab.run("down", "--purge", "--turn-off")
+    assert done.returncode == Exit.OK, done.stdout
+    assert re.findall(r"UTC  kill (\S+)", done.stderr)[:2] == ["HV-1", "HV-2"]
+
+
+@pytest.mark.needs("qemu-system-x86_64")
 def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(tmp_path: Path) -> None:
     lab = Lab(Hvc(tmp_path), "MIXED")
     (tmp_path / "MIXED.toml").write_text(IMAGE_AND_ROLE)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -103,10 +104,10 @@ SHORT_RUN = ("--minutes=0.001", "--seed=2")
 WATCHED_CRASH = ("--watch", f"--workload={PROGRAM} kill HV-3; sleep 8; {PROGRAM} start HV-3")
 
 
-def attack(folder: Path, resource: str, *options: str) -> tuple[int, dict[str, Any]]:
+def attack(folder: Path, resource: str, *options: str, lab: str = LAB) -> tuple[int, dict[str, Any]]:
     """Run `hvc chaos` on a new lab, and return its exit status and its verdict."""
     hvc = Hvc(folder)
-    (folder / "lab.toml").write_text(LAB.format(resource=resource.format(folder=folder)))
+    (folder / "lab.toml").write_text(lab.format(resource=resource.format(folder=folder)))
     command = [PROGRAM, "chaos", "--json", *options]
     try:
         started = hvc("up", "--trust")
@@ -148,6 +149,18 @@ def test_program_that_works_on_its_first_host_only_fails_the_run(tmp_path: Path)
     assert AFTER_ITS_CRASH in failed_checks(tmp_path, resource, "--max-recovery=20", *SHORT_RUN)[PROGRAMS_LAST]
 
 
+def test_program_that_works_in_its_first_rack_only_fails_the_run(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(ONE_HOST_PROGRAM.replace("HV-3", "'HV-[34]'"))
+    nodes = [f'{{{{ name = "HV-{number}", rack = "{rack}" }}}}' for number, rack in enumerate("LLRR", 1)]
+    lab = re.sub("(?m)^node = .*", f"node = [{', '.join(nodes)}]", LAB)
+    lab = lab.replace('timing = "lab"', 'timing = "lab", profile = "ws2022"')
+    lab = lab.replace("same_subnet_threshold = 20", "same_subnet_threshold = 20, resiliency_default_period_ms = 0")
+    lab = lab.replace('owner = "HV-3"', 'owner = "HV-3"\npreferred_owners = ["HV-3", "HV-4"]')
+    status, verdict = attack(tmp_path, APPLICATION, "--max-recovery=20", "--verify=true", *SHORT_RUN, lab=lab)
+    assert status == Exit.FAILED
+    assert "(after kill rack:R)" in checks_with("failed", verdict)[PROGRAMS_LAST]
+
+
 def test_program_that_uses_up_the_labs_own_threshold_after_a_crash_fails_the_run(tmp_path: Path) -> None:
     program = LOCKING_PROGRAM.format(on_stale_lock=UNLOCK_AT_EIGHTH_START).replace("sleep 3", ":")
     (tmp_path / "app.sh").write_text(program)
@@ -176,7 +189,7 @@ def test_scenario_with_a_verdict_says_at_its_start_that_a_program_needs_a_verify
     (tmp_path / "lab.toml").write_text(LAB.format(resource=APPLICATION.format(folder=tmp_path)))
     kill = '{ do = "kill", target = "HV-3", expect = { within_s = 300, online = "all" } }'
     (tmp_path / "crash.toml").write_text(f'why = "The role fails over."\nlab = "lab.toml"\nstep = [{kill}]\n[verdict]')
-    done = Hvc(tmp_path)("run", "--trust", "crash.toml", timeout=600)
+    done = Hvc(tmp_path)("run", "--trust", "--verbose", "crash.toml", timeout=600)
     assert done.returncode == Exit.INCONCLUSIVE
     assert "cannot pass without a verify command that uses 'Program' of Shop" in done.stdout + done.stderr
 

@@ -10,7 +10,7 @@ from orchestrator.chaos import html_report
 from runs.verdict import records as rec
 from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
 from runs.verdict.application_timeline import ApplicationTimeline
-from runs.verdict.availability import ACCOUNTED, check_downtime
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, check_downtime
 from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED
 from runs.verdict.conduct import COVERED
 from runs.verdict.judge import judge
@@ -165,11 +165,11 @@ def test_contested_floating_address_fails() -> None:
 @pytest.mark.parametrize(
     ("holders", "has_criteria", "one_holder", "announced"),
     [
-        ([()], True, NOT_CHECKED, NOT_CHECKED),
+        ([()], True, INCONCLUSIVE, NOT_CHECKED),
         ([("D1",)], True, PASSED, NOT_CHECKED),
         ([("D1",), ()], True, FAILED, NOT_CHECKED),
         ([("D1",), ()], False, NOT_CHECKED, NOT_CHECKED),
-        ([("stopped",), ()], True, NOT_CHECKED, NOT_CHECKED),
+        ([("stopped",), ()], True, INCONCLUSIVE, NOT_CHECKED),
         ([("D1",), (), ("b",)], True, PASSED, PASSED),
     ],
 )
@@ -182,6 +182,27 @@ def test_floating_address_passes_only_with_a_holder_and_its_announcement_only_af
         run.serve(1)
     outcomes = {check.name: check.outcome for check in judge(run.end()).checks}
     assert (outcomes[ONE_HOLDER], outcomes[ANNOUNCED]) == (one_holder, announced)
+
+
+@pytest.mark.parametrize(
+    ("without_holder_s", "limit_s", "outcome"),
+    [(21, 5, FAILED), (8, 10, INCONCLUSIVE), (4, 10, PASSED), (0, 3, INCONCLUSIVE), (0, 10, PASSED)],
+)
+def test_floating_address_without_a_holder_counts_as_downtime(
+    without_holder_s: float, limit_s: float, outcome: object
+) -> None:
+    run = ImaginedRun(Criteria(max_downtime_s=limit_s))
+    run.add(rec.FloatingAddressObserved("shop", ()))  # no guest had it yet, so this is no outage
+    run.serve(30)
+    run.add(rec.FloatingAddressObserved("shop", ("D1",)))
+    if without_holder_s:
+        run.add(rec.FloatingAddressObserved("shop", ()))
+        run.serve(without_holder_s)
+        run.add(rec.FloatingAddressObserved("shop", ("D1",)))
+    run.serve(1)
+    checks = {check.name: check for check in judge(run.end()).checks}
+    assert checks[DOWNTIME].outcome is outcome
+    assert ("no gap lacks a fault" in checks[ACCOUNTED].text) is not bool(without_holder_s)
 
 
 def test_reports_name_the_fault_of_a_lost_write_and_show_the_consoles() -> None:
