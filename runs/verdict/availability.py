@@ -471,7 +471,7 @@ def unchecked_work(timeline: RunTimeline, checked: ProgramsChecked) -> Iterator[
     criteria = timeline.began.criteria
     if not checked.lasted or (criteria is not None and criteria.verify):
         return
-    outcome = NOT_CHECKED if criteria is None else INCONCLUSIVE  # a plain scenario is judged by its steps
+    outcome = NOT_CHECKED if criteria is None else INCONCLUSIVE  # the steps of a plain scenario decide
     text = f"no verify command has used {listed(checked.lasted)}, and a program also runs while it waits for a lock"
     remedy = "use each program in `hvc chaos --verify COMMAND`, or in `verify` of a scenario's `[verdict]`"
     yield CheckResult(PROGRAMS_WORK, outcome, text, remedy)
