@@ -205,17 +205,19 @@ async def all_attacks(
 ) -> list[Attack]:
     """Return every attack on a healthy lab: those on its hosts, and those on the guests that have an image."""
     observer = clusters[0].observer
+    running = (group.name for group in start[0].groups if group.desired_online and not group.paused)
+    guests = [vm for vm in running if vm in start[0].definition.real_vms]
     if application is None:
-        running = (group.name for group in start[0].groups if group.desired_online and not group.paused)
-        members: Sequence[str] = [vm for vm in running if vm in start[0].definition.real_vms]
+        members: Sequence[str] = guests
         knows_leader = bool(members) and bool(await floating_holder(observer))
     else:
         members = application.members
         knows_leader = bool(await application.leader())
+    others = [vm for vm in guests if vm not in members]
     can_kill = not await without_application(observer, members)
     return [
         *possible_attacks(start),
-        *guest_attacks(start[0].definition, members, knows_leader=knows_leader, can_kill=can_kill),
+        *guest_attacks(start[0].definition, members, others, knows_leader=knows_leader, can_kill=can_kill),
     ]
 
 

@@ -74,7 +74,9 @@ class JudgedRun:
         roles = [group.role for group in hosts.groups.values()]
         await self.application.start({role.name: role.vm.network for role in roles if role.vm.is_real})
         recorder.say(f"the client writes through {listed(self.application.timeline.began.endpoints)}")
-        await self._flush_guests(self.application.members)
+        running = {stats.vm for stats in recorder.timeline.expected_clients()}
+        groups = [group for group in hosts.groups.values() if group.client in running]
+        await self._flush_guests([group.role.name for group in groups if group.role.vm.is_real])
 
     async def _flush_guests(self, vms: Sequence[str]) -> None:
         """Write out what the first boot and `setup` have stored. In a cluster that is in use, that is long on disk."""

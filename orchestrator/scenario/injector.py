@@ -30,6 +30,7 @@ from model.scenario.faults import (
     FreezeProcess,
     GuestFault,
     HealLinks,
+    KillApplications,
     KillProcess,
     LinkFault,
     PartitionNodes,
@@ -152,6 +153,9 @@ class LabFaultInjector:
         needs_leader = not {guest_aims.LEADER, guest_aims.MINORITY}.isdisjoint(fault.vms)
         leader = await self.application.leader() if needs_leader else ""
         vms = guest_aims.aimed_vms(self._driver.definition, fault.vms, self.application.members, leader)
+        if guest_aims.ALL in fault.vms and not isinstance(fault, KillApplications):
+            every_guest = await vm_faults.with_vm_names(self._observer, replace(fault, vms=(guest_aims.ALL,)))
+            vms = tuple(dict.fromkeys((*vms, *every_guest.vms)))  # a VM behind the members may hold their data
         return replace(fault, vms=vms)
 
     def _id(self, name: str) -> NodeId:

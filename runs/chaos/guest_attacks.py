@@ -50,15 +50,29 @@ _MOST_REVEALING_FIRST: Final = (
 
 
 def guest_attacks(
-    cluster: ClusterDefinition, members: Sequence[str], *, knows_leader: bool, can_kill: bool
+    cluster: ClusterDefinition,
+    members: Sequence[str],
+    others: Sequence[str] = (),
+    *,
+    knows_leader: bool,
+    can_kill: bool,
 ) -> Iterator[Attack]:
-    """Yield each kind of fault for each member, and for the leader, a minority and all, where those differ."""
-    targets = list(members)
+    """Yield each kind of fault for each guest, and for the leader, a minority and all, where those differ.
+
+    `others` are the guests that the client does not call. One of them may hold the data, as a database behind the
+    members. Their programs are not killed, because an image need not allow that.
+    """
+    aims = []
     if len(members) > 1:
-        targets += [LEADER] * knows_leader + [MINORITY] * (minority_size(len(members)) > 1) + [ALL]
+        aims += [LEADER] * knows_leader + [MINORITY] * (minority_size(len(members)) > 1)
+    has_several = len(members) + len(others) > 1
+    targets = [*members, *others, *aims] + [ALL] * has_several
+    not_killed = [*others] + [ALL] * (len(members) == 1)
     kinds: list[type[faults.GuestFault]] = [faults.CutGuestPower, faults.PauseGuests]
-    kinds += [faults.SplitGuests] * (len(members) > 1) + [faults.KillApplications] * can_kill
+    kinds += [faults.SplitGuests] * has_several + [faults.KillApplications] * can_kill
     for target, kind in product(targets, kinds):
+        if kind is faults.KillApplications and target in not_killed:
+            continue
         fault = kind((target,))
         yield Attack(fault, fault.takes_away(cluster))
 

@@ -34,6 +34,14 @@ def test_single_guest_loses_power_twice_and_is_never_split() -> None:
     assert kinds == ["power-cut", "pause-guests", "kill-app", "power-cut"]
 
 
+def test_guest_behind_the_only_member_is_attacked_too() -> None:
+    attacks = list(guest_attacks(CLUSTER, ["web"], ["db"], knows_leader=False, can_kill=True))
+    found = [(each.attacks[0].kind, each.attacks[0].target) for each in covering_rounds(attacks, 1)]
+    assert found[0] == ("power-cut", "all")
+    assert {("pause-guests", "db"), ("split-guests", "db")} <= set(found)
+    assert [target for kind, target in found if kind == "kill-app"] == ["web"]
+
+
 def test_members_get_30_s_to_become_successors_before_a_fault_that_needs_one() -> None:
     """Patroni promoted no standby that had returned 10 s before the leader was paused."""
     attacks = guest_attacks(CLUSTER, "ab", knows_leader=True, can_kill=True)
