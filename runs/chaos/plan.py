@@ -149,10 +149,8 @@ async def play(
         survivable = plan.select(possible, risky=False)
         crashed = _hosts_to_crash(design, survivable, start, recorder)
         await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
-        for domain in _domains_to_crash(survivable, start, recorder):
-            # A program that is no longer there has shown that it can run outside.
-            if domain in domains_with_programs(await _views(clusters)):
-                await attacker.run_singly([kill_round(possible, domain)], fails_back=fails_back)
+        domains = _domains_to_crash(survivable, start, recorder)
+        await _crash_domains(attacker, clusters, possible, domains, fails_back=fails_back)
         await attacker.run_singly(storage_rounds(attacks, hosts), fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
@@ -232,6 +230,20 @@ def _domains_to_crash(survivable: Sequence[Attack], clusters: Sequence[ClusterVi
         else:
             recorder.note(f"no program was made to leave {domain}, because the lab need not survive its loss")
     return found
+
+
+async def _crash_domains(
+    attacker: Attacker,
+    clusters: Sequence[ChaosCluster],
+    attacks: Sequence[Attack],
+    domains: Sequence[str],
+    *,
+    fails_back: bool,
+) -> None:
+    """Kill each site or rack that still has a program. One that has left has shown that it can run outside."""
+    for domain in domains:
+        if domain in domains_with_programs(await _views(clusters)):
+            await attacker.run_singly([kill_round(attacks, domain)], fails_back=fails_back)
 
 
 def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:

@@ -36,7 +36,7 @@ def test_single_guest_loses_power_twice_and_is_never_split() -> None:
 
 def test_guest_behind_the_only_member_is_attacked_too() -> None:
     attacks = list(guest_attacks(CLUSTER, ["web"], ["db"], knows_leader=False, can_kill=True))
-    found = [(each.attacks[0].kind, each.attacks[0].target) for each in covering_rounds(attacks, 1)]
+    found = [(played.attacks[0].kind, played.attacks[0].target) for played in covering_rounds(attacks, 1)]
     assert found[0] == ("power-cut", "all")
     assert {("pause-guests", "db"), ("split-guests", "db")} <= set(found)
     assert [target for kind, target in found if kind == "kill-app"] == ["web"]
