@@ -137,6 +137,7 @@ class ChaosRun:
             clusters[0].injector.stale_clients.vms = recorder.vms_with_room
             possible = await all_attacks(clusters, start, run.application)
             options.select(possible, risky=options.risky)
+            await run.verifier.before_faults(self.stop)
             self.began.set()
             _schedule_groups(start, schedule)
             _schedule_link_faults(start, recorder, schedule)
@@ -149,6 +150,7 @@ class ChaosRun:
                 self.stop,
                 recovery_s=run.recovery_s,
                 application=run.application,
+                verify=run.verifier.after_restarts,
             )
             end = await _healthy_end(clusters, recorder) if options.covers_design and has_recovered else []
             verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=not has_recovered)

@@ -20,7 +20,6 @@ from runs.verdict.records import CommandEnded, CommandEnding
 
 STOP_S: Final = 10.0
 """How long a workload may take to exit after SIGTERM."""
-VERIFY_S: Final = 600.0
 POLL_S: Final = 0.05
 MAX_LINE_BYTES: Final = 4096
 _TIED_SHELL: Final = """

@@ -25,6 +25,7 @@ from runs.verdict.records import HOSTS, ConsoleRead
 from . import commands
 from .application import ApplicationClient, ApplicationTiming
 from .recorder import RunRecorder
+from .verifier import Verifier
 from .watcher import FaultWatcher
 
 CONSOLE_LINES: Final = 200
@@ -46,16 +47,20 @@ class JudgedRun:
         self.recovery_s = self.criteria.max_recovery_s or recorder.recovery_limit_s(healthy_s)
         plays_steps = has_steps and not self.criteria.workload  # a watch's workload takes the place of its steps
         self.watcher = FaultWatcher(recorder, has_other_source=self.criteria.watch and not plays_steps)
+        self.verifier = Verifier(recorder, self.command, self.recovery_s)
         self.workload: commands.UserCommand | None = None
         self.application: ApplicationClient | None = None
         self._variables = variables
         timing = ApplicationTiming()
         self._application_timing = replace(timing, recovery_s=self.criteria.max_recovery_s or timing.recovery_s)
 
-    def command(self, option: str, command: str) -> contextlib.AbstractAsyncContextManager[commands.UserCommand]:
-        """Run a user's command during a block, with the VMs' present addresses in its environment."""
-        variables = {**self._variables, **commands.address_variables(self.recorder.endpoints(), self.recorder.note)}
-        return commands.started(option, command, variables, self.recorder.say)
+    def command(
+        self, option: str, command: str, variables: Mapping[str, str] | None = None
+    ) -> contextlib.AbstractAsyncContextManager[commands.UserCommand]:
+        """Run a user's command during a block, with the VMs' present addresses and `variables` in its environment."""
+        addresses = commands.address_variables(self.recorder.endpoints(), self.recorder.note)
+        environment = {**self._variables, **addresses, **(variables or {})}
+        return commands.started(option, command, environment, self.recorder.say)
 
     async def start_application(self, stack: contextlib.AsyncExitStack) -> None:
         """Start the user's client. `stack` ends it. Raises Failure."""
@@ -132,10 +137,7 @@ class JudgedRun:
             await self._until_addresses_are_held()
         recorder.say("reading back the acknowledged writes")
         await recorder.finish(interrupted=interrupted)
-        if self.criteria.verify:
-            async with self.command("verify", self.criteria.verify) as verify:
-                with waiting_for("the --verify command"):
-                    recorder.history.add(await verify.wait(commands.VERIFY_S))
+        await self.verifier.at_end()
         if self.criteria.watch and self.watcher.unrepaired:
             recorder.note(f"watching repairs nothing; still in force: {'; '.join(self.watcher.unrepaired)}")
         return await recorder.verdict()

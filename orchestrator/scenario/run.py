@@ -300,7 +300,8 @@ async def _play(
     steps = len(scenario.steps)
 
     async def check_programs(groups: Sequence[str]) -> None:
-        await recorder.check_programs(judged.recovery_s, roles=() if "all" in groups else groups)
+        if await recorder.check_programs(judged.recovery_s, roles=() if "all" in groups else groups):
+            await judged.verifier.after_restarts()
 
     try:
         problem = await runner.run_steps(switched_on, check_programs)

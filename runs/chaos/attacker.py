@@ -17,13 +17,14 @@ from model.formats.wording import format_seconds, listed
 from model.operations.definition import UNKNOWN_OUTCOME
 from model.operations.groups import MoveType
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import FaultImpact, FreezeProcess, GuestFault, PauseGuests, ResumeGuests
+from model.scenario.faults import FaultImpact, FreezeProcess, GuestFault, PauseGuests, ResumeGuests, SplitGuests
 from model.scenario.guest_aims import ALL, LEADER, MINORITY
 from model.scenario.nested import targets_nested
 from model.scenario.replies import NO_REPLY
 from model.scenario.scenario import OK
 from model.status import health
 from model.status.cluster_view import ClusterView
+from model.values import replace
 from runs.recording.recorder import Recorder, StopRequest
 from runs.recording.schedule import FaultSchedule
 from runs.verdict.failovers import FailoverEnding
@@ -32,7 +33,7 @@ from runs.verdict.timeline import FAILBACK
 
 from .attacks import Attack, AttackRound, aimed_at_vms, hosts_with
 from .guest_attacks import DEFAULT_HOLD_S, lead_in_s
-from .lab import ApplicationUnderTest, ChaosCluster
+from .lab import ApplicationUnderTest, ChaosCluster, VerifyPrograms
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
@@ -64,8 +65,8 @@ class Attacker:
     `recovery_s` limits the wait for health after a repair. Setting `stop` shortens the current round, but never skips
     its repair. `is_unrecovered` is set if the lab has missed that limit. `hold_s` is how long a fault lasts; None lets
     that depend on its kind. The `application` is read after each round, and the run ends at its first problem.
-    `first_hosts` has the host of each running group at the start. With `avoids_collisions`, no host is frozen while it
-    runs a resource that `can_collide`.
+    The same goes for `verify`, which follows each check of the programs. `first_hosts` has the host of each running
+    group at the start. With `avoids_collisions`, no host is frozen while it runs a resource that `can_collide`.
     """
 
     def __init__(
@@ -80,8 +81,10 @@ class Attacker:
         recovery_s: float,
         hold_s: float | None = None,
         application: ApplicationUnderTest | None = None,
+        verify: VerifyPrograms | None = None,
         avoids_collisions: bool = False,
     ) -> None:
+        self._verify = verify
         self._avoids_collisions = avoids_collisions
         self._hold_s = hold_s
         self._application = application
@@ -107,8 +110,10 @@ class Attacker:
     @property
     def may_continue(self) -> bool:
         """False once the run is stopped, or a round has gone wrong."""
-        has_failed = self.is_unrecovered or self._has_harmed_application or bool(self._timeline.failing_programs)
-        return not (has_failed or self._stop.is_set() or self._timeline.errors)
+        timeline = self._timeline
+        has_broken_program = timeline.failing_programs or timeline.failed_verifications
+        has_failed = self.is_unrecovered or self._has_harmed_application or has_broken_program
+        return not (has_failed or self._stop.is_set() or timeline.errors)
 
     async def run(self, rounds: Iterable[AttackRound], seconds: float, *, fails_back: bool = False) -> None:
         """Play rounds for some time on the run's clock, or until one goes wrong.
@@ -335,11 +340,16 @@ class Attacker:
         return not self._has_missed_failover
 
     async def check_programs(self) -> bool:
-        """Wait until the programs of roles have lasted, and return False if they have not."""
+        """Wait until the programs of roles have lasted, and verify them. Return False if they have not lasted."""
         began_s = self._clock.now_s()
         have_lasted = await self._recorder.check_programs(self._recovery_s, self._stop)
+        if have_lasted and self._verify is not None:
+            await self._verify(self._stop)
         if (waited_s := self._clock.now_s() - began_s) >= POLL_S:
             self._schedule.wait(waited_s)
+        if self._timeline.active_faults():  # a scenario checks the programs of the roles that it expects then
+            roles = dict.fromkeys(program.group for program in self._recorder.expected_programs())
+            self._schedule.expect(self._recovery_s, served=tuple(roles))
         return have_lasted
 
     async def recover(self, fault: int | None = None, *, as_operator: bool = False) -> None:
@@ -361,6 +371,8 @@ class Attacker:
         absent: tuple[str, ...] = ()
         if isinstance(action, GuestFault):
             action = await self._clusters[0].with_vm_names(action)
+            if attack.target == ALL:
+                action = await self._without_paused(action)
             if attack.repair is not None:
                 absent = await self._absent_members(action.vms)
             if attack.target in (LEADER, MINORITY):
@@ -371,6 +383,15 @@ class Attacker:
             attack.kind, text, attack.loss.impact, client=client, survivable=survivable, absent=absent
         )
         return _ActiveAttack(attack, action, fault)
+
+    async def _without_paused(self, fault: GuestFault) -> GuestFault:
+        """Leave out the VMs that an operator has paused, since the fault or its repair would start them."""
+        cluster = (await self._clusters[HOSTS].state()).cluster
+        paused = {group.name for group in cluster.groups if group.paused}
+        running = tuple(vm for vm in fault.vms if vm not in paused)
+        if not running or isinstance(fault, SplitGuests):
+            return fault
+        return replace(fault, vms=running)
 
     async def _absent_members(self, vms: Sequence[str]) -> tuple[str, ...]:
         """Return the application's members among `vms`, unless no other member is left."""

@@ -62,19 +62,32 @@ def guest_attacks(
     `others` are the guests that the client does not call. One of them may hold the data, as a database behind the
     members. Their programs are not killed, because an image need not allow that.
     """
-    aims = []
-    if len(members) > 1:
-        aims += [LEADER] * knows_leader + [MINORITY] * (minority_size(len(members)) > 1)
-    has_several = len(members) + len(others) > 1
-    targets = [*members, *others, *aims] + [ALL] * has_several
-    not_killed = [*others] + [ALL] * (len(members) == 1)
+    targets = [*members, *others]
     kinds: list[type[faults.GuestFault]] = [faults.CutGuestPower, faults.PauseGuests]
-    kinds += [faults.SplitGuests] * has_several + [faults.KillApplications] * can_kill
+    if len(members) > 1 and knows_leader:
+        targets.append(LEADER)
+    if minority_size(len(members)) > 1:
+        targets.append(MINORITY)
+    if len(members) + len(others) > 1:
+        targets.append(ALL)
+        kinds.append(faults.SplitGuests)
+    if can_kill:
+        kinds.append(faults.KillApplications)
+    not_killed = list(others)
+    if len(members) == 1:
+        not_killed.append(ALL)
     for target, kind in product(targets, kinds):
         if kind is faults.KillApplications and target in not_killed:
             continue
         fault = kind((target,))
         yield Attack(fault, fault.takes_away(cluster))
+
+
+def never_killed(attacks: Sequence[Attack]) -> list[str]:
+    """Return the guests that can lose power in these attacks, but whose programs are not killed."""
+    killed = {attack.target for attack in attacks if isinstance(attack.action, faults.KillApplications)}
+    cut = [attack.target for attack in attacks if isinstance(attack.action, faults.CutGuestPower)]
+    return [target for target in cut if target not in killed and target != ALL]
 
 
 def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
 from model.scenario.actions import Action
 from model.scenario.faults import GuestFault
 from model.status.health import LabState
+from runs.recording.recorder import StopRequest
 from runs.scenario.lab import Injection
+
+VerifyPrograms: TypeAlias = Callable[[StopRequest], Awaitable[None]]
+"""Runs the user's verify command if a role's program has started anew, and records the result. Raises Failure."""
 
 
 class ChaosCluster(Protocol):

@@ -40,8 +40,8 @@ from .attacks import (
     storage_rounds,
 )
 from .design import AssessedDesign, AssessedFailure
-from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s
-from .lab import ApplicationUnderTest, ChaosCluster
+from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s, never_killed
+from .lab import ApplicationUnderTest, ChaosCluster, VerifyPrograms
 from .opening import Opening
 
 USUAL_SECONDS: Final = 120.0
@@ -110,6 +110,7 @@ async def play(
     *,
     recovery_s: float,
     application: ApplicationUnderTest | None = None,
+    verify: VerifyPrograms | None = None,
 ) -> bool:
     """Attack a healthy lab, and return False if it has not recovered from the last round. Raises Failure.
 
@@ -131,6 +132,7 @@ async def play(
         recovery_s=recovery_s,
         hold_s=plan.hold_s,
         application=application,
+        verify=verify,
         avoids_collisions=recorder.shares_machine and not plan.kinds,
     )
     fails_back = design is not None and design.needs_placement
@@ -163,6 +165,14 @@ async def play(
     if attacker.may_continue:
         async with thresholds.relaxed(clusters, recorder, schedule):
             await attacker.run(itertools.chain(first_kill, rounds), seconds, fails_back=fails_back)
+    _note_limits(hosts, possible, [attack for attack in matching if attack not in attacks], recorder)
+    return not attacker.is_unrecovered
+
+
+def _note_limits(
+    hosts: ClusterView, possible: Sequence[Attack], left_out: Sequence[Attack], recorder: Recorder
+) -> None:
+    """Note what the faults of a run do not show."""
     if not has_migration_network(hosts):
         recorder.note("no network allows live migration, so drains and moves save each VM")
     if any(group_set.after for group_set in hosts.definition.sets):
@@ -170,9 +180,8 @@ async def play(
     tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
     if untried := {attack.kind for attack in possible} - tried:
         recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")
-    if left_out := [str(attack) for attack in matching if attack not in attacks]:
-        recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
-    return not attacker.is_unrecovered
+    if left_out:
+        recorder.note(f"not drawn, as beyond this design (see --risky): {listed(list(map(str, left_out)))}")
 
 
 async def _views(clusters: Sequence[ChaosCluster]) -> list[ClusterView]:
@@ -255,6 +264,8 @@ def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder
     recorder.say(f"a covering set has {count(len(covering), 'fault')}, and takes about {minutes} min")
     if not plan.kinds and all(attack.kind != KillApplications.NAME for attack in attacks):
         recorder.note("the application was never killed, which needs images from `hvc vhd build` without --system")
+    elif not plan.kinds and not plan.targets and (spared := never_killed(attacks)):
+        recorder.note(f"no program was killed in {listed(spared)}, which the client does not call")
     return covering
 
 

@@ -72,6 +72,11 @@ class ProgramRecord:
         """Return True if it has failed after this time, or has not been online since its last failure."""
         return self.is_failed or self.failed_s >= since_s
 
+    def was_stopped_since(self, since_s: float) -> bool:
+        """Return True if it has left the state Online after this time, other than by a failure."""
+        has_left = self.left_s is not None or self.started_s > since_s
+        return has_left and self.failed_s < since_s
+
     def has_lasted(self, run: RunView) -> bool:
         """Return True if it has passed a health check long enough after its start, or was taken offline."""
         if not run.checked_us:  # the role is between two starts

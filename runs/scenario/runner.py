@@ -106,11 +106,14 @@ class ScenarioRunner:
         return self._replies.problem(final=True)
 
     def _online_before_repair(self, number: int) -> tuple[str, ...]:
-        """Return the groups that a step expects to be online, if a repair follows at no set time."""
+        """Return the groups that a step expects to be online or served, if a repair follows at no set time."""
         step, *later = self._scenario.steps[number - 1 :]
+        if step.expect is None or self._scenario.timed:
+            return ()
         following = later[0].action if later else RepairAll()
         is_repair = isinstance(following, Fault) and following.IS_REPAIR
-        return step.expect.online if step.expect is not None and is_repair and not self._scenario.timed else ()
+        ends_drain = isinstance(following, Submit) and isinstance(following.operation, op.Resume)
+        return (*step.expect.online, *step.expect.served) if is_repair or ends_drain else ()
 
     async def run_step(self, number: int, started_s: float = 0.0) -> str:
         """Run the scenario's next step when it is due, and return why it failed or "". Raises Failure."""

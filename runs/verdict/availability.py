@@ -24,16 +24,14 @@ from .application_timeline import APPLICATION
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
-from .records import HOSTS, ClientKind, ProgramsChecked
-from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline
+from .records import HOSTS, ClientKind
+from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline, address_phrase
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
 ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
-PROGRAMS_LAST: Final = "hosts: the programs of roles keep running"
-PROGRAMS_WORK: Final = "hosts: the programs of roles do their work"
 ADDRESS_LAG_S: Final = 3 + NOTICE_S
 """How late a run can learn that a floating address has no holder. The switch asks three times, once a second."""
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
@@ -377,7 +375,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
     still_down = [stats.vm for stats in timeline.expected_clients() if stats.error] + timeline.left_offline()
     if timeline.application is not None and timeline.application.open_gap is not None:
         still_down.append(APPLICATION)
-    still_down += [f"the address {seen.name}" for seen in unheld_addresses(timeline)]
+    still_down += [address_phrase(seen.name) for seen in unheld_addresses(timeline)]
     if still_down:
         text = f"the gap of {listed(still_down)} had not ended"
         return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
@@ -435,7 +433,8 @@ def check_served(timeline: RunTimeline) -> CheckResult:
     criteria = timeline.began.criteria
     has_other_evidence = criteria is None or bool(criteria.verify)
     outcome = NOT_CHECKED if has_other_evidence else INCONCLUSIVE
-    return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add a verify command")
+    remedy = "" if has_other_evidence else "start a VM, or add a verify command"
+    return CheckResult(SERVED, outcome, "no running VM or role takes requests", remedy)
 
 
 def _not_restarted(timeline: RunTimeline, client: str) -> CheckResult:
@@ -448,33 +447,6 @@ def _not_restarted(timeline: RunTimeline, client: str) -> CheckResult:
         return CheckResult(SERVED, NOT_CHECKED, text, "add a `[verdict]` table to require that it serves")
     remedy = "let it start automatically, or bring it online before the run ends"
     return CheckResult(SERVED, FAILED, text, remedy, client, timeline.clients[client].open_gap)
-
-
-def check_programs(timeline: RunTimeline, checked: ProgramsChecked) -> CheckResult:
-    """Pass if the user's programs have passed a health check some time after they started."""
-    if not checked.problems and timeline.last_change_s > checked.at_s:
-        return CheckResult(PROGRAMS_LAST, NOT_CHECKED, "the run ended before they were checked after its last fault")
-    if not checked.problems:
-        return CheckResult(PROGRAMS_LAST, PASSED, listed(checked.lasted))
-    faults = timeline.root_faults()
-    text = summarize(checked.problems) + (f" (after {faults[-1].began.text})" if faults else "")
-    period = Gap(faults[-1].began.at_s if faults else timeline.begin_s, checked.at_s)
-    remedy = "make it start on each possible owner, also after a crash"
-    return CheckResult(PROGRAMS_LAST, FAILED, text, remedy, checked.group, period)
-
-
-def unchecked_work(timeline: RunTimeline, checked: ProgramsChecked) -> Iterator[CheckResult]:
-    """Yield what a run lacks if no verify command has used the programs. One that hangs keeps running too.
-
-    A workload does not count, because it must put up with errors while the faults last.
-    """
-    criteria = timeline.began.criteria
-    if not checked.lasted or (criteria is not None and criteria.verify):
-        return
-    outcome = NOT_CHECKED if criteria is None else INCONCLUSIVE  # the steps of a plain scenario decide
-    text = f"no verify command has used {listed(checked.lasted)}, and a program also runs while it waits for a lock"
-    remedy = "use each program in `hvc chaos --verify COMMAND`, or in `verify` of a scenario's `[verdict]`"
-    yield CheckResult(PROGRAMS_WORK, outcome, text, remedy)
 
 
 def check_recovery(timeline: RunTimeline) -> CheckResult:

@@ -8,14 +8,18 @@ from model.formats.counts import count
 from model.scenario.criteria import Criteria
 from model.status.health import summarize
 
-from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
-from .records import CommandEnding, StepsEnded
+from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
+from .programs import INTERIM_REMEDY, describe_circumstances
+from .records import CommandEnded, CommandEnding, StepsEnded
 from .timeline import RunTimeline
 
 TESTED: Final = "the lab was put to a test"
 COVERED: Final = "the covering set of faults is complete"
 EXPECTED: Final = "the scenario's expectations are met"
 REPLAYED: Final = "the replay is complete"
+WORKLOAD: Final = "--workload succeeds"
+VERIFY: Final = "--verify succeeds"
+_TOO_SLOW: Final = "it did not exit in time"
 
 
 def check_faults(timeline: RunTimeline) -> CheckResult:
@@ -71,25 +75,49 @@ def check_replay(criteria: Criteria) -> CheckResult:
     return CheckResult(REPLAYED, INCONCLUSIVE, text, "repeat the recorded run, or edit `[verdict]` in the scenario")
 
 
-def check_command(timeline: RunTimeline, criteria: Criteria, option: str) -> CheckResult:
-    """Pass if the user's command has run to its end, with exit status 0."""
-    name = f"--{option} succeeds"
-    ended = timeline.commands.get(option)
+def check_workload(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
+    """Pass if the user's workload has run to its end, with exit status 0."""
+    ended = next((ended for ended in timeline.commands if ended.option == "workload"), None)
     if ended is None or ended.ending is CommandEnding.TIMED_OUT:
-        return CheckResult(name, INCONCLUSIVE, "it did not exit in time", "make it exit sooner, also after SIGTERM")
+        return CheckResult(WORKLOAD, INCONCLUSIVE, _TOO_SLOW, "make it exit sooner, also after SIGTERM")
     if criteria.watch and ended.ending is not CommandEnding.EXITED:
-        return CheckResult(name, INCONCLUSIVE, "the run ended before it had finished", "raise --minutes")
+        return CheckResult(WORKLOAD, INCONCLUSIVE, "the run ended before it had finished", "raise --minutes")
     if ended.ending is CommandEnding.TERMINATED:
         text = "SIGTERM ended it, so it gave no result"
         if criteria.verify:
-            return CheckResult(name, NOT_CHECKED, text)
-        return CheckResult(name, INCONCLUSIVE, text, "add --verify, or let it handle SIGTERM and exit with its result")
-    text = f"it exited with status {ended.status}" + (f": {ended.output}" if ended.output else "")
+            return CheckResult(WORKLOAD, NOT_CHECKED, text)
+        remedy = "add --verify, or let it handle SIGTERM and exit with its result"
+        return CheckResult(WORKLOAD, INCONCLUSIVE, text, remedy)
+    text = ended.describe_exit()
     if ended.status:
-        return CheckResult(name, FAILED, text)
+        return CheckResult(WORKLOAD, FAILED, text)
     missed = sum(fault.began.at_s > ended.at_s for fault in timeline.faults.values())
     if missed and not criteria.watch:
         text += f", before {missed} of {count(len(timeline.faults), 'fault')}"
         if missed == len(timeline.faults) and not criteria.verify:
-            return CheckResult(name, INCONCLUSIVE, text, "let it run until it gets SIGTERM, or add --verify")
-    return CheckResult(name, PASSED, text)
+            return CheckResult(WORKLOAD, INCONCLUSIVE, text, "let it run until it gets SIGTERM, or add --verify")
+    return CheckResult(WORKLOAD, PASSED, text)
+
+
+def check_verify(timeline: RunTimeline) -> CheckResult:
+    """Pass if the user's verify command has exited with status 0 each time, and has run at the end."""
+    if failed := timeline.failed_verifications:
+        return worst_of([_verify_problem(timeline, ended) for ended in failed])
+    runs = timeline.verifications
+    if not runs or runs[-1].is_interim:
+        return CheckResult(VERIFY, INCONCLUSIVE, "the run ended without it", "run again")
+    text = runs[-1].describe_exit()
+    if len(runs) > 1:
+        text = f"in the last of {len(runs)} successful runs, {text}"
+    return CheckResult(VERIFY, PASSED, text)
+
+
+def _verify_problem(timeline: RunTimeline, ended: CommandEnded) -> CheckResult:
+    circumstances = describe_circumstances(timeline, ended)
+    if ended.ending is CommandEnding.TIMED_OUT:
+        return CheckResult(VERIFY, INCONCLUSIVE, circumstances + _TOO_SLOW, "give its requests a timeout")
+    remedy = INTERIM_REMEDY if ended.is_interim else ""
+    if ended.doubt:
+        text = f"{circumstances}{ended.describe_exit()}; but {ended.doubt}"
+        return CheckResult(VERIFY, INCONCLUSIVE, text, remedy)
+    return CheckResult(VERIFY, FAILED, circumstances + ended.describe_exit(), remedy)

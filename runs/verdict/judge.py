@@ -12,7 +12,7 @@ from model.formats.counts import count
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
 
-from . import application, availability, conduct, design
+from . import application, availability, conduct, design, programs
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import NOTICE_S, Gap
 from .records import FactLogged, HistoryRecord
@@ -133,8 +133,8 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
     if timeline.recoveries or (criteria is not None and criteria.max_recovery_s is not None):
         yield availability.check_recovery(timeline)
     if timeline.program_check is not None:
-        yield availability.check_programs(timeline, timeline.program_check)
-        yield from availability.unchecked_work(timeline, timeline.program_check)
+        yield programs.check_programs(timeline, timeline.program_check)
+        yield from programs.check_work(timeline, timeline.program_check)
     served = availability.check_served(timeline)
     failed_s = timeline.steps.at_s if timeline.steps is not None and timeline.steps.problem else math.inf
     if served.outcome is FAILED and any(fault.repaired_s > failed_s for fault in timeline.faults.values()):
@@ -146,9 +146,9 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
     if criteria is None:
         return
     if criteria.workload:
-        yield conduct.check_command(timeline, criteria, "workload")
+        yield conduct.check_workload(timeline, criteria)
     if criteria.verify:
-        yield conduct.check_command(timeline, criteria, "verify")
+        yield conduct.check_verify(timeline)
     if criteria.omits:
         yield conduct.check_replay(criteria)
 

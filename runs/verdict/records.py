@@ -74,12 +74,30 @@ class CommandEnding(Enum):
 
 
 class CommandEnded(_Record):
-    """The end of the user's `workload` or `verify` command. `output` is its last line."""
+    """The end of the user's `workload` or `verify` command.
+
+    Attributes:
+        output: Its last line.
+        is_interim: The verify command ran before the end of the run, because a role's program had started anew.
+        hosts: The host of each role with a program, by its client, while the verify command ran.
+        doubt: What else may have made an interim run fail, as a clause.
+    """
 
     option: str
     ending: CommandEnding
     status: int = 0
     output: str = ""
+    is_interim: bool = False
+    hosts: dict[str, str] = msgspec.field(default_factory=dict)
+    doubt: str = ""
+
+    @property
+    def has_succeeded(self) -> bool:
+        return self.ending is CommandEnding.EXITED and not self.status
+
+    def describe_exit(self) -> str:
+        """Return a clause about its exit status."""
+        return f"it exited with status {self.status}" + (f": {self.output}" if self.output else "")
 
 
 class StepsEnded(_Record):

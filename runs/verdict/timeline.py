@@ -87,6 +87,11 @@ class KindDowntime:
     longest_s: float
 
 
+def address_phrase(name: str) -> str:
+    """Return what a verdict calls a floating address, where it appears among the clients."""
+    return f"the address {name}"
+
+
 class RunTimeline:
     """What has happened in a run. A run in progress feeds one too, so that it waits by the rules of its verdict."""
 
@@ -113,7 +118,7 @@ class RunTimeline:
         self.collisions: list[rec.CollisionSuspected] = []
         self.stalls: list[Gap] = []
         self.busy: list[Gap] = []
-        self.commands: dict[str, rec.CommandEnded] = {}
+        self.commands: list[rec.CommandEnded] = []
         self.steps: rec.StepsEnded | None = None
         self.explanations: dict[str, tuple[str, ...]] = {}
         self.application: ApplicationTimeline | None = None
@@ -183,7 +188,7 @@ class RunTimeline:
             case rec.RunError():
                 self.errors.append(record.text)
             case rec.CommandEnded():
-                self.commands[record.option] = record
+                self.commands.append(record)
             case rec.StepsEnded():
                 self.steps = record
             case rec.GroupExplained():
@@ -301,6 +306,16 @@ class RunTimeline:
         """What is wrong with the programs that do not keep running."""
         return () if self.program_check is None else self.program_check.problems
 
+    @property
+    def verifications(self) -> list[rec.CommandEnded]:
+        """The runs of the verify command."""
+        return [ended for ended in self.commands if ended.option == "verify"]
+
+    @property
+    def failed_verifications(self) -> list[rec.CommandEnded]:
+        """Those that did not succeed."""
+        return [ended for ended in self.verifications if not ended.has_succeeded]
+
     def root_faults(self) -> list[FaultPeriod]:
         """Return the faults to count and list, without those that are the consequence of another."""
         return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
@@ -397,7 +412,7 @@ class RunTimeline:
         return found
 
     def address_gaps(self) -> dict[str, list[Gap]]:
-        """Return the periods between two holders of each floating address, by a phrase such as "the address web".
+        """Return the periods between two holders of each floating address, by its `address_phrase`.
 
         An address that the application's client uses is left out, because its requests measure that better.
         """
@@ -407,7 +422,7 @@ class RunTimeline:
         for seen in self.floating:
             if seen.name in used:
                 continue
-            address = f"the address {seen.name}"
+            address = address_phrase(seen.name)
             if seen.vms:
                 gaps = found.setdefault(address, [])
                 if address in lost_s:

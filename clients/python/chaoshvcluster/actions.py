@@ -294,7 +294,7 @@ def power_cut(vms: Sequence[str], configuration: Configuration = None) -> dict[s
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`.
             `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
@@ -316,7 +316,7 @@ def split_guests(vms: Sequence[str], configuration: Configuration = None) -> dic
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`.
             `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
@@ -338,7 +338,7 @@ def pause_guests(vms: Sequence[str], configuration: Configuration = None) -> dic
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`.
             `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
@@ -360,7 +360,7 @@ def resume_guests(vms: Sequence[str], configuration: Configuration = None) -> di
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`.
             `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:
@@ -382,7 +382,7 @@ def kill_app(vms: Sequence[str], configuration: Configuration = None) -> dict[st
 
     Args:
         vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
-            Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones.
+            Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`.
             `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
 
     Returns:

@@ -822,8 +822,8 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
-                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                one. Except in a split, they leave out the VMs that are off and are not members for `hvc chaos
+                --client`. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
                 floating address.
 
         Returns:
@@ -848,8 +848,8 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
-                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                one. Except in a split, they leave out the VMs that are off and are not members for `hvc chaos
+                --client`. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
                 floating address.
 
         Returns:
@@ -873,8 +873,8 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
-                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                one. Except in a split, they leave out the VMs that are off and are not members for `hvc chaos
+                --client`. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
                 floating address.
 
         Returns:
@@ -896,8 +896,8 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
-                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                one. Except in a split, they leave out the VMs that are off and are not members for `hvc chaos
+                --client`. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
                 floating address.
 
         Returns:
@@ -921,8 +921,8 @@ class Calls(ABC):
 
         Args:
             vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
-                one. Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not
-                paused ones. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
+                one. Except in a split, they leave out the VMs that are off and are not members for `hvc chaos
+                --client`. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a
                 floating address.
 
         Returns:

@@ -82,7 +82,10 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     help="A shell command to run meanwhile. With --watch, its exit ends the run.",
 )
 @click.option(
-    "--verify", default="", metavar="CMD", help="A shell command to run at the end. It must exit with status 0."
+    "--verify",
+    default="",
+    metavar="CMD",
+    help="A shell command that must exit with status 0. It runs at the end, and wherever a role's program starts.",
 )
 @click.option(
     "--max-downtime",

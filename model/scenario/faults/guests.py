@@ -24,7 +24,7 @@ class GuestFault(Fault):
         Ref.GUESTS,
         Cli(metavar="VM..."),
         "A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one. "
-        "Except in a split and in `hvc chaos --client`, they leave out the VMs that are off, but not paused ones. "
+        "Except in a split, they leave out the VMs that are off and are not members for `hvc chaos --client`. "
         "`minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.",
     ]
 

@@ -6,7 +6,7 @@ import pytest
 
 from model.errors import Failure
 from model.scenario.guest_aims import aimed_vms
-from runs.chaos.guest_attacks import GUEST_KINDS, covering_rounds, guest_attacks, lead_in_s
+from runs.chaos.guest_attacks import GUEST_KINDS, covering_rounds, guest_attacks, lead_in_s, never_killed
 from sim.faults.labs import Plan
 
 CLUSTER = Plan(3, 5).definition()
@@ -39,6 +39,7 @@ def test_guest_behind_the_only_member_is_attacked_too() -> None:
     found = [(played.attacks[0].kind, played.attacks[0].target) for played in covering_rounds(attacks, 1)]
     assert found[0] == ("power-cut", "all")
     assert {("pause-guests", "db"), ("split-guests", "db")} <= set(found)
+    assert never_killed(attacks) == ["db"]
     assert [target for kind, target in found if kind == "kill-app"] == ["web"]
 
 

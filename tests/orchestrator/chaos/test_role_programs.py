@@ -12,8 +12,9 @@ import pytest
 
 from model.errors import Exit
 from runs.chaos.attacker import NOT_FROZEN
-from runs.verdict.availability import DOWNTIME, FAILS_OVER, PROGRAMS_LAST, PROGRAMS_WORK
-from runs.verdict.conduct import TESTED
+from runs.verdict.availability import DOWNTIME, FAILS_OVER
+from runs.verdict.conduct import TESTED, VERIFY
+from runs.verdict.programs import PROGRAMS_LAST, PROGRAMS_WORK
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 
@@ -88,7 +89,7 @@ touch lock
 trap 'rm lock; exit 0' TERM
 while :; do [ ! -e request ] || mv request reply; sleep 0.2; done
 """
-VERIFY_REPLY = "--verify=touch request; timeout 20 sh -c 'until [ -e reply ]; do sleep 0.2; done'"
+VERIFY_REPLY = "--verify=rm -f reply; touch request; timeout 20 sh -c 'until [ -e reply ]; do sleep 0.2; done'"
 UNLOCK_AT_EIGHTH_START = 'echo >>starts; [ "$(wc -l <starts)" -lt 8 ] || rm lock'
 # The parent of the program's resource monitor is its node.
 ONE_HOST_PROGRAM = """
@@ -96,6 +97,12 @@ node=$(cut -d ' ' -f 4 /proc/$PPID/stat)
 grep -qa HV-3 /proc/$node/cmdline || { sleep 5; exit 1; }
 while :; do sleep 0.2; done
 """
+# It runs on each host, but answers only on one.
+HOME_PROGRAM = """
+node=$(cut -d ' ' -f 4 /proc/$PPID/stat)
+while :; do [ ! -e request ] || ! grep -qa {home} /proc/$node/cmdline || mv request reply; sleep 0.2; done
+"""
+FAILING_BACK = LAB.replace('owner = "HV-3"', 'owner = "HV-3"\npreferred_owners = ["HV-3"]\nauto_failback = true')
 # Like a port, the lock stays with a frozen process, and ends with a killed one.
 EXCLUSIVE_PROGRAM = "exec 9>lock; flock --nonblock 9 && exec sleep 3600"
 VERIFY_LOCKED = "--verify=! flock --nonblock lock true"
@@ -105,7 +112,7 @@ WATCHED_CRASH = ("--watch", f"--workload={PROGRAM} kill HV-3; sleep 8; {PROGRAM}
 
 
 def attack(folder: Path, resource: str, *options: str, lab: str = LAB) -> tuple[int, dict[str, Any]]:
-    """Run `hvc chaos` on a new lab, and return its exit status and its verdict."""
+    """Run `hvc chaos` on a new lab, and return its exit status, and its verdict or error."""
     hvc = Hvc(folder)
     (folder / "lab.toml").write_text(lab.format(resource=resource.format(folder=folder)))
     command = [PROGRAM, "chaos", "--json", *options]
@@ -116,7 +123,7 @@ def attack(folder: Path, resource: str, *options: str, lab: str = LAB) -> tuple[
     finally:
         hvc("down", "--purge")
     print(done.stderr, done.stdout)
-    return done.returncode, json.loads(done.stdout)
+    return done.returncode, json.loads(done.stdout or done.stderr.splitlines()[-1])
 
 
 def checks_with(outcome: str, verdict: dict[str, Any]) -> dict[str, str]:
@@ -202,6 +209,42 @@ def test_verify_command_decides_whether_a_program_works(tmp_path: Path, on_stale
     assert PROGRAMS_LAST in checks_with("passed", verdict)
 
 
+@pytest.mark.parametrize("faults", [(), ("--kind=drain", "--target=HV-3")], ids=["default", "drain"])
+def test_program_that_answers_only_at_home_fails_the_run_and_its_replay_although_it_fails_back(
+    tmp_path: Path, faults: tuple[str, ...]
+) -> None:
+    (tmp_path / "app.sh").write_text(HOME_PROGRAM.format(home="HV-3"))
+    status, verdict = attack(tmp_path, APPLICATION, VERIFY_REPLY, *SHORT_RUN, *faults, lab=FAILING_BACK)
+    failed = checks_with("failed", verdict)
+    assert (status, list(failed)) == (Exit.FAILED, [VERIFY])
+    assert re.match("with Shop on HV-[12] during (kill|drain) HV-3, it exited with status 124", failed[VERIFY])
+    replay = Hvc(tmp_path)("run", "--trust", "chaos-2.toml", timeout=600)
+    assert replay.returncode == Exit.FAILED
+    assert re.search("with Shop on HV-[12] .*status 124", replay.stdout + replay.stderr)
+
+
+def test_program_that_answers_everywhere_passes_with_a_final_check_of_the_labs_health(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(HOME_PROGRAM.format(home="HV-"))
+    verify = f"{VERIFY_REPLY} && {{ [ $HVC_VERIFY_STAGE = interim ] || {PROGRAM} status --check; }}"
+    status, verdict = attack(tmp_path, APPLICATION, verify, *SHORT_RUN, lab=FAILING_BACK)
+    assert status == Exit.OK
+    assert re.search("Shop on HV-[12].* HV-3$", checks_with("passed", verdict)[PROGRAMS_WORK])
+
+
+def test_watch_that_ends_after_a_failback_has_not_verified_the_other_host(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(HOME_PROGRAM.format(home="HV-3"))
+    script = "set -e; hvc move Shop HV-2; sleep 3; hvc move Shop HV-3".replace("hvc ", f"{PROGRAM} ")
+    status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}", VERIFY_REPLY)
+    assert (status, list(checks_with("inconclusive", verdict))) == (Exit.INCONCLUSIVE, [PROGRAMS_WORK])
+
+
+def test_program_that_does_not_answer_where_the_run_finds_it_gets_no_fault(tmp_path: Path) -> None:
+    (tmp_path / "app.sh").write_text(HOME_PROGRAM.format(home="'HV-[12]'"))
+    status, error = attack(tmp_path, APPLICATION, VERIFY_REPLY, *SHORT_RUN)
+    assert status == Exit.INCONCLUSIVE
+    assert "--verify fails with Shop on HV-3, so no fault was injected" in error["detail"]
+
+
 def test_script_may_start_for_its_pending_timeout_and_that_counts_as_downtime(tmp_path: Path) -> None:
     (tmp_path / "role.py").write_text("import time\ndef online(properties):\n    time.sleep(25)\n")
     failed = failed_checks(tmp_path, SCRIPT, *SHORT_RUN, "--max-downtime=18")
@@ -264,7 +307,8 @@ def test_scenario_that_expects_a_role_online_fails_if_its_program_keeps_exiting(
 def test_worker_that_holds_a_lock_ends_with_its_program_and_with_its_host(tmp_path: Path) -> None:
     daemon = "setsid --fork sh -c 'exec sleep 600'"  # it inherits the lock
     (tmp_path / "app.sh").write_text(f"exec 9>lock; flock --nonblock 9 || exit 1; {daemon}; exec sleep 600")
-    script = "set -e; hvc move Shop HV-2; hvc kill HV-2; sleep 8; hvc start HV-2".replace("hvc ", f"{PROGRAM} ")
+    script = "set -e; hvc move Shop HV-2; hvc kill HV-2; sleep 8; hvc start HV-2; hvc move Shop HV-2"
+    script = script.replace("hvc ", f"{PROGRAM} ")
     status, verdict = attack(tmp_path, APPLICATION, "--watch", f"--workload={script}", VERIFY_LOCKED)
     assert status == Exit.OK
     assert PROGRAMS_LAST in checks_with("passed", verdict)

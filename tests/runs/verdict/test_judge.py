@@ -13,12 +13,13 @@ from model.scenario.faults import FaultImpact
 from model.values import replace
 from orchestrator.chaos.html_report import render
 from runs.verdict import records as rec
-from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, PROGRAMS_LAST, PROGRAMS_WORK, SERVED
+from runs.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
 from runs.verdict.check import INCONCLUSIVE, NOT_CHECKED, PASSED
 from runs.verdict.conduct import REPLAYED, TESTED
 from runs.verdict.design import MAINTENANCE
 from runs.verdict.history import HistoryFile, read_history
 from runs.verdict.judge import judge
+from runs.verdict.programs import PROGRAMS_LAST
 from runs.verdict.timeline import GUEST_NODE, NO_FAULT, OWN_NETWORK, RunTimeline
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS, compare_writes
@@ -603,37 +604,3 @@ def test_gap_in_which_the_clients_did_not_run_is_not_called_an_outage() -> None:
     run.serve()
     (problem,) = judge(run.end()).problems
     assert (problem.outcome.value, problem.text.startswith("D1 may have been down")) == ("inconclusive", True)
-
-
-@pytest.mark.parametrize(("later_failovers", "outcome"), [(0, "passed"), (1, "not checked")])
-def test_check_of_programs_does_not_pass_for_a_later_fault(later_failovers: int, outcome: str) -> None:
-    run = after_a_failover(ATTACK)
-    run.add(rec.ProgramsChecked(("'Program' of D1",)))
-    for _ in range(later_failovers):
-        run.fail_over()
-    outcomes = {check.name: check.outcome.value for check in judge(run.end()).checks}
-    assert outcomes[PROGRAMS_LAST] == outcome
-
-
-@pytest.mark.parametrize(
-    ("criteria", "outcome"),
-    [
-        (ATTACK, "inconclusive"),
-        (replace(ATTACK, verify="./use-it.sh"), None),
-        (replace(ATTACK, workload="./use-it.sh"), "inconclusive"),
-        (replace(WATCH, workload="./attack.sh"), "inconclusive"),
-        (replace(WATCH, verify="./use-it.sh"), None),
-    ],
-)
-def test_run_with_a_program_is_inconclusive_without_a_verify_command(criteria: Criteria, outcome: str | None) -> None:
-    run = after_a_failover(criteria)
-    run.add(rec.ProgramsChecked(("'Program' of D1",)))
-    verdict = judge(run.end())
-    assert {check.name: check.outcome.value for check in verdict.checks}.get(PROGRAMS_WORK) == outcome
-    assert (PROGRAMS_WORK in [check.name for check in verdict.problems]) is (outcome == "inconclusive")
-
-
-def test_last_line_of_a_plain_scenario_says_that_nothing_has_used_a_running_program() -> None:
-    run = after_a_failover(None)
-    run.add(rec.ProgramsChecked(("'Program' of D1",)))
-    assert PROGRAMS_WORK in judge(run.end()).headline
