@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from model.formats.wording import listed
@@ -88,6 +89,9 @@ def _limits(running: LabForm, assessment: Assessment) -> Iterator[str]:
         yield f"assessed only for the present placement of the VMs{balancer}"
     if stopped := stopped_names(running):
         yield f"offline, and so only assessed: {listed(stopped)}"
+    chassis = Counter(node.chassis for node in running.lab.nodes if node.chassis)
+    if shared := [name for name, hosts in chassis.items() if hosts > 1]:
+        yield f"not assessed or tried: the failure of the chassis {listed(shared)}"
 
 
 def _with_form(design: AssessedDesign, form: LabForm) -> AssessedDesign:

@@ -39,7 +39,7 @@ class Criteria(Value, omit_defaults=True):
         require_failover: The run passes only if it has shown a failover, and the lab can lose any one host.
         watch: Another program, such as the workload, injects the faults.
         workload: A shell command that runs during the faults.
-        verify: A shell command that runs at the end, and after a role's program has started anew.
+        verify: A shell command that runs at the end, and after a role's program has restarted.
         client: The Python file or the command that writes to the application in the guests.
         containers: The run was recorded in containers.
         images: The VMs that had an image when the run was recorded.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from typing import Final
 
 from model.errors import Exit, Failure
 from model.formats.counts import count
-from model.formats.wording import listed
+from model.formats.wording import format_seconds, listed
 from model.status.health import summarize
 from orchestrator.clients.client_process import ClientBroken, ClientProcess, ClientReply, client_command
 from orchestrator.driver.driver import Addresses
@@ -50,6 +51,7 @@ class ApplicationTiming:
         call_s: The limit on one call, after which its outcome is unknown. A read gets `read_s`.
         write_every_s: The pause between an endpoint's writes. After an error, it is `retry_s`. Fewer than
             USUAL_ENDPOINTS write faster, so that a pass rests on as many writes.
+        burst_s: How long the writes follow each other without that pause, from just before a fault.
         ask_every_s: The interval of `is_leader`. A claim to lead expires after `claim_s`.
         start_s: How long the application may take to accept the first write.
         reader_s: How long to wait at the start for a member that does not answer reads.
@@ -64,6 +66,7 @@ class ApplicationTiming:
     read_s: float = 60.0
     write_every_s: float = 0.25
     retry_s: float = 1.0
+    burst_s: float = 2.0
     ask_every_s: float = 2.0
     claim_s: float = 6.0
     start_s: float = 120.0
@@ -145,6 +148,8 @@ class ApplicationClient:
         self._next_value = self._first_value
         self._earlier_values: set[int] = set()
         self._writers: list[asyncio.Task[None]] = []
+        self._burst_end_s = 0.0
+        self._burst_writes_s: list[float] = []  # how long each acknowledged write of a burst took
         self._claims: dict[str, float] = {}
         self._leaders: tuple[str, ...] = ()
 
@@ -292,6 +297,24 @@ class ApplicationClient:
                 asyncio.create_task(self._write(name), name=f"writes to {name}") for name in self._processes
             ]
 
+    async def burst(self) -> None:
+        """Write without a pause for a while, so that a fault finds a write that has only just been acknowledged.
+
+        Otherwise an application that flushes soon after its reply would have done so by then.
+        """
+        was_bursting = self._is_bursting
+        self._burst_end_s = time.monotonic() + self._write_pause_s + self.timing.burst_s
+        if not was_bursting:
+            await asyncio.sleep(self._write_pause_s)  # until each writer has ended its pause
+
+    @property
+    def _is_bursting(self) -> bool:
+        return time.monotonic() < self._burst_end_s
+
+    @property
+    def _write_pause_s(self) -> float:
+        return self.timing.write_every_s * min(1.0, len(self._processes) / USUAL_ENDPOINTS)
+
     async def _pause(self, *, gave_up: bool) -> None:
         """Stop the writes, and let the calls in progress end, so that none arrives during a read."""
         writers, self._writers = self._writers, []
@@ -302,19 +325,21 @@ class ApplicationClient:
     async def _write(self, endpoint: str) -> None:
         timing = self.timing
         leader_from = self.timeline.began.leader_from
-        pause_s = timing.write_every_s * min(1.0, len(self._processes) / USUAL_ENDPOINTS)
         asked_s = 0.0
         try:
             while self._writers:
                 error = await self._write_once(endpoint)
+                is_hurried = self._is_bursting and not error
+                is_question_due = time.monotonic() - asked_s >= timing.ask_every_s
                 if leader_from == BY_WRITES:
                     self._claim(endpoint, leads=not error)
-                elif leader_from == BY_CLIENT and self._writers and time.monotonic() - asked_s >= timing.ask_every_s:
+                elif leader_from == BY_CLIENT and self._writers and is_question_due and not is_hurried:
                     reply = await self._call(endpoint, "is_leader", timing.call_s)
                     self._claim(endpoint, leads=bool(reply.leader))
                     asked_s = time.monotonic()
                 self._observe_leaders()
-                await asyncio.sleep(timing.retry_s if error else pause_s)
+                if not is_hurried:
+                    await asyncio.sleep(timing.retry_s if error else self._write_pause_s)
         except ClientBroken as broken:
             self._broke(broken)
 
@@ -326,6 +351,8 @@ class ApplicationClient:
             error = (await self._call(endpoint, "add", self.timing.call_s, value=value)).error or ""
         finally:
             self._add(rec.ApplicationWrite(endpoint, sent_s, value, error))
+        if self._is_bursting and not error:
+            self._burst_writes_s.append(time.monotonic() - sent_s)
         return error
 
     async def until_acknowledged(self) -> bool:
@@ -423,6 +450,14 @@ class ApplicationClient:
             else:
                 values[endpoint] = self._without_other_runs(reply.values)
         return rec.ApplicationRead(since_s, values, errors)
+
+    def describe_resolution(self) -> str:
+        """Return a sentence about the losses that are too brief for these writes to show."""
+        if self._burst_writes_s:
+            spacing = f"at the faults, a write took about {format_seconds(statistics.median(self._burst_writes_s))}"
+        else:
+            spacing = f"the client paused for {format_seconds(self._write_pause_s)} between its writes"
+        return f"{spacing}; a flush or replication that follows the reply about that soon can escape a fault"
 
     async def close(self) -> None:
         """Kill the client's processes."""

@@ -105,6 +105,8 @@ class JudgedRun:
         if application.is_writing:
             self.recorder.say("reading back the application's writes")
             await application.check()
+        if not application.timeline.lost:
+            self.recorder.note(application.describe_resolution())
         await application.close()
         observer = self.recorder.clusters[HOSTS].observer
         for vm in sorted(observer.driver.definition.real_vms.intersection(application.members)):

@@ -1,4 +1,4 @@
-"""Runs the user's verify command: at the end of a run, and whenever a role's program has started anew.
+"""Runs the user's verify command: at the end of a run, and whenever a role's program has restarted.
 
 A program may work on some hosts only, and its role may have left the others by the end of the run.
 """

@@ -81,6 +81,8 @@ class RunningScenarioLab:
             await self._judged.watcher.poll()
         elif recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
             await recorder.poll()  # the new owners must be known before a lost host returns
+        if self._judged.application is not None and isinstance(action, Fault) and not action.IS_REPAIR:
+            await self._judged.application.burst()
         began_s = self.clock.now_s()
         await self._inject(cluster, action)
         age_s = self.clock.now_s() - began_s

@@ -253,6 +253,7 @@ class Attacker:
         else:
             self._application.resume()
             await self.pause(max(self.detection_s, lead_in_s(attacks)))
+            await self._application.burst()
             # A slow application must have a write at risk too. One that has stopped serving gets no further fault.
             if not self._stop.is_set() and not await self._application.until_acknowledged():
                 self._has_harmed_application = True

@@ -23,6 +23,8 @@ FAILOVER_LEAD_IN_S: Final = 30.0
 A member that has just returned answers reads before it may take over. Patroni makes it a synchronous standby again only
 after a turn of its own loop and one of the leader's, each of up to 10 s.
 """
+MIN_POWER_CUTS: Final = 4
+"""One cut can miss a flush that is only a little late. It missed one of 50 ms about one time in three."""
 BOOT_S: Final = 45.0
 RECOVERY_S: Final = 20.0
 """Rough times for the estimate of a run's length."""
@@ -109,6 +111,8 @@ def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:
             chosen += rng.sample(on_members, len(on_members))
         elif aim == _MEMBER and on_members and not any(attack in chosen for attack in on_members):
             chosen.append(rng.choice(on_members))
+    if cuts := [attack for attack in chosen if attack.kind == _POWER_CUT]:
+        chosen += [cuts[0] for _ in range(len(cuts), MIN_POWER_CUTS)]
     rounds = [AttackRound((attack,), pause=2.0, brief=False, aim=None) for attack in chosen]
     for kind in dict.fromkeys(attack.kind for attack in attacks if attack.kind not in GUEST_KINDS):
         attack = rng.choice([attack for attack in attacks if attack.kind == kind])

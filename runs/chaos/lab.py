@@ -13,7 +13,7 @@ from runs.recording.recorder import StopRequest
 from runs.scenario.lab import Injection
 
 VerifyPrograms: TypeAlias = Callable[[StopRequest], Awaitable[None]]
-"""Runs the user's verify command if a role's program has started anew, and records the result. Raises Failure."""
+"""Runs the user's verify command if a role's program has restarted, and records the result. Raises Failure."""
 
 
 class ChaosCluster(Protocol):
@@ -51,6 +51,10 @@ class ApplicationUnderTest(Protocol):
 
     def resume(self) -> None:
         """Let the client write again."""
+        ...
+
+    async def burst(self) -> None:
+        """Let the client write without a pause for the next seconds."""
         ...
 
     async def until_acknowledged(self) -> bool:

@@ -23,6 +23,10 @@ MIN_TRIAL_S: Final = 10.0
 MAX_TRIAL_S: Final = 120.0
 MAX_WAIT_S: Final = 900.0
 """How long to wait for that check. It is more than the default DeadlockTimeout and IsAlivePollInterval together."""
+SHARED_PORTS: Final = (
+    "the hosts of a local lab share ports, so a server without SO_REUSEADDR can fail for a minute on its next host; "
+    "the lab's logs/HOST.log has the program's output, and in containers each host has its own ports"
+)
 
 
 @dataclass(slots=True, eq=False)

@@ -35,7 +35,7 @@ from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
 from .limits import REQUEST_S
-from .programs import MAX_WAIT_S, ProgramRecord, ProgramRecords
+from .programs import MAX_WAIT_S, SHARED_PORTS, ProgramRecord, ProgramRecords
 from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
@@ -413,6 +413,8 @@ class Recorder(ABC):
                 if failing := [program for program in waiting if program.is_failing(began_s + limit_s)]:
                     problems = tuple(program.describe_failures() for program in failing)
                     self.say(f"  {summarize(problems)}")
+                    if self.shares_machine:
+                        self.note(SHARED_PORTS)
                     await self.explain(failing[0].group)  # now, because a repair may remove the cause
                     self.history.add(rec.ProgramsChecked((), problems, failing[0].group, at_s=now_s))
                     return False

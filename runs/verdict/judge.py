@@ -70,6 +70,7 @@ class RunVerdict:
             line += f"; not checked: {', '.join(unchecked)}"
         if self.outcome is PASSED:  # every VM may have been down then
             line += availability.waiver_remark(timeline)
+            line += programs.downtime_remark(timeline)
         return line + design.coverage_remark(timeline)
 
     @property

@@ -93,6 +93,15 @@ def _owners(timeline: RunTimeline, client: str) -> list[str]:
     return list(dict.fromkeys(condition.host for condition in conditions if condition.host))
 
 
+def downtime_remark(timeline: RunTimeline) -> str:
+    """Return the end of a headline, which says what a limit on downtime leaves out, or ""."""
+    criteria = timeline.began.criteria
+    checked = timeline.program_check
+    if criteria is None or criteria.max_downtime_s is None or checked is None or not checked.lasted:
+        return ""
+    return f"; the downtime leaves out the time from the start of {listed(checked.lasted)} to its first reply"
+
+
 def describe_placement(hosts: Mapping[str, str]) -> str:
     """Return a phrase such as "Shop on HV-2"."""
     return listed([f"{client} on {host}" for client, host in hosts.items()])

@@ -78,7 +78,7 @@ class CommandEnded(_Record):
 
     Attributes:
         output: Its last line.
-        is_interim: The verify command ran before the end of the run, because a role's program had started anew.
+        is_interim: The verify command ran before the end of the run, because a role's program had restarted.
         hosts: The host of each role with a program, by its client, while the verify command ran.
         doubt: What else may have made an interim run fail, as a clause.
     """

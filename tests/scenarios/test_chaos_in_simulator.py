@@ -273,6 +273,12 @@ def test_design_that_depends_on_placement_says_that_the_load_balancer_can_change
     assert not assessed_design(LabForm(roomy)).limits
 
 
+def test_design_says_that_the_failure_of_a_chassis_with_several_hosts_is_left_out() -> None:
+    hosts = ['chassis = "C1"', 'chassis = "C1"', 'chassis = "C2"']
+    lab = design(hosts, [ON_H1], DISK, TWO_PATHS, profile="ws2019")
+    assert "not assessed or tried: the failure of the chassis C1" in assessed_design(LabForm(lab)).limits
+
+
 @pytest.mark.search
 def test_vms_end_on_their_first_hosts_if_the_design_depends_on_that() -> None:
     lab, _ = DEFECTS["two VMs overflow their other owner"]

@@ -29,9 +29,9 @@ def test_each_member_stands_in_for_an_unknown_leader() -> None:
     assert set(covering_set("abc", knows_leader=False)[1:4]) == {("split-guests", member) for member in "abc"}
 
 
-def test_single_guest_loses_power_twice_and_is_never_split() -> None:
+def test_single_guest_loses_power_four_times_and_is_never_split() -> None:
     kinds = [kind for kind, _ in covering_set("a", knows_leader=False)]
-    assert kinds == ["power-cut", "pause-guests", "kill-app", "power-cut"]
+    assert kinds == ["power-cut", "pause-guests", "kill-app", "power-cut", "power-cut", "power-cut"]
 
 
 def test_guest_behind_the_only_member_is_attacked_too() -> None:

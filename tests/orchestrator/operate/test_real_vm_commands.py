@@ -7,6 +7,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -42,6 +43,15 @@ ports = [7]
 readiness = {{ expect = "ready" }}
 """
 PAUSE_S = 10
+CLIENT = """
+from pathlib import Path
+PORT = 8
+def add(address, value):
+    with Path("values").open("a") as file:
+        print(value, file=file)
+def read(address):
+    return [int(value) for value in Path("values").read_text().split()]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -126,6 +136,26 @@ def test_chaos_cannot_pass_if_an_operator_heals_its_split(hvc: Hvc) -> None:
         ok(hvc, "heal", "all", "guests")
         verdict = json.loads(chaos.communicate()[0])
     assert [check["name"] for check in verdict["checks"] if check["outcome"] == "inconclusive"] == [TESTED]
+
+
+def test_pause_of_all_reaches_the_guests_behind_a_client_but_resumes_none_that_was_paused(
+    hvc: Hvc, tmp_path: Path
+) -> None:
+    (tmp_path / "app.raw").hardlink_to(hvc.folder / "app.raw")
+    web, db, idle = (VM.format(name=name, time_sync="true") for name in ("web", "db", "idle"))
+    (tmp_path / "lab.toml").write_text(LAB + web.replace("[7]", "[7, 8]") + db + idle)
+    (tmp_path / "client.py").write_text(CLIENT)
+    (tmp_path / "values").touch()
+    tiers = Hvc(tmp_path)
+    try:
+        ok(tiers, "up", "--trust")
+        ok(tiers, "guests", "pause", "idle")
+        aim = ("--kind=pause-guests", "--target=all", "--hold=3")
+        verdict = json.loads(ok(tiers, "chaos", "--client=client.py", *aim, "--json"))
+        assert max(verdict["clients"]["db"]["gaps_s"]) >= 2
+        assert tiers("exec", "idle", "--", "true").returncode == Exit.REFUSED
+    finally:
+        tiers("down", "--purge")
 
 
 def test_watch_sees_a_power_cut(hvc: Hvc) -> None:

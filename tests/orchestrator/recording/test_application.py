@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import textwrap
@@ -207,6 +208,17 @@ async def test_check_waits_for_the_end_of_an_outage_that_follows_the_recovery(tm
         with mock.patch.object(application, "until_acknowledged", break_after_recovery):
             assert await application.check() == recovers
         assert application.timeline.has_given_up != recovers
+
+
+async def test_burst_writes_without_the_usual_pause(tmp_path: Path) -> None:
+    async with started(write_client(tmp_path, REPLICATED)) as application:
+        assert "the client paused" in application.describe_resolution()
+        application.timing = replace(TIMING, burst_s=3600)
+        await application.burst()
+        application.timing = replace(TIMING, write_every_s=3600)
+        for _ in range(20):  # without the burst, each member would get at most one more write
+            assert await asyncio.wait_for(application.until_acknowledged(), TIMEOUT_S)
+        assert "at the faults, a write took" in application.describe_resolution()
 
 
 async def test_values_of_a_run_that_began_later_are_ignored_but_garbage_is_not(tmp_path: Path) -> None:

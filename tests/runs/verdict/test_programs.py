@@ -98,6 +98,14 @@ def test_final_success_does_not_hide_an_interim_failure(doubt: str, outcome: str
     assert STAGE_VARIABLE in check.remedy
 
 
+@pytest.mark.parametrize("limit_s", [None, 60])
+def test_last_line_says_that_a_limit_on_downtime_leaves_out_a_slow_start(limit_s: float | None) -> None:
+    run = away_and_back(replace(VERIFIED, max_downtime_s=limit_s), verified_on("HV2", is_interim=True))
+    records = run.end()
+    run.add(verified_on("HV1"))
+    assert ("from the start of 'Program' of D1" in judge(records).headline) is (limit_s is not None)
+
+
 def test_interim_success_does_not_replace_the_final_run() -> None:
     run = away_and_back(VERIFIED, verified_on("HV2", is_interim=True))
     assert checks_of(run)[VERIFY].outcome.value == "inconclusive"
