@@ -178,8 +178,10 @@ class Leader:
 
     def lose_disks(self, names: Collection[str]) -> None:
         """Let some groups fail now, and let each of their starts time out, until the leader gives up on them."""
-        self._without_disk.update(names)
         for group in (self.database.groups[name] for name in names):
+            if group.definition.policy.restarts_forever(self._pending_us // 1000):
+                continue  # it keeps its place on its host, and so displaces no other group
+            self._without_disk.add(group.name)
             if group.runs:
                 self._report(group, GroupState.FAILED, "disk")
 
@@ -259,7 +261,16 @@ class Leader:
             )
             self.database.put(replace(group, definition=definition))
 
+    def _is_futile(self, command: Command) -> bool:
+        """Return True for a start of a group that would fail and restart on its host without end."""
+        if not isinstance(command, AssignGroup):
+            return False
+        group = self.database.groups[command.group]
+        return group.lacks_device and group.definition.policy.restarts_forever() and group.owner not in self._losses
+
     def _commit(self, command: Command) -> None:
+        if self._is_futile(command):
+            return
         if not self.database.apply(command) or not isinstance(command, AssignGroup | BeginMove | Preempt):
             return
         group = self.database.groups[command.group]

@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from model.cluster.hardware import start_problem
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState
 from model.history.facts import Fact, FactKind
@@ -204,7 +205,9 @@ class FastPace(Pace):
                 self._given_up.add(failed.name)
         elif fact.kind in _PROGRESS and fact.get("group") not in self._given_up:
             group = probe.groups.get(str(fact.get("group")))
-            if group is None or not probe.lost_disk(group):
+            if group is not None and _restarts_in_vain(probe, fact, group.name):
+                self._given_up.add(group.name)
+            elif group is None or not probe.lost_disk(group):
                 self._not_quiet_before(fact.at + QUIET_DELAYS * self._delay_us)
 
     def _not_quiet_before(self, at: int) -> None:
@@ -244,6 +247,15 @@ def _resiliency_waits(probe: ClusterProbe) -> list[int]:
 
 def _has_uncommitted(leader: Machine) -> bool:
     return leader.core.replica.applied < leader.core.state.log.last_index
+
+
+def _restarts_in_vain(probe: ClusterProbe, fact: Fact, name: str) -> bool:
+    """Return True if a group is on a host that cannot start it, and its policy keeps it there."""
+    if not probe.groups[name].policy.restarts_forever():
+        return False
+    group = probe.world.machines[fact.node].core.replica.database.groups.get(name)
+    hosts = {node.id: node for node in probe.world.definition.nodes}
+    return group is not None and group.owner in hosts and bool(start_problem(group.definition, hosts[group.owner]))
 
 
 def _pending(probe: ClusterProbe, given_up: set[str]) -> bool:

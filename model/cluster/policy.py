@@ -95,6 +95,16 @@ class Policy(Value):
     monitored_services: tuple[str, ...] = (JOURNAL_SERVICE,)
     protected_network: bool = True
 
+    def restarts_forever(self, attempt_ms: int = 0) -> bool:
+        """Return True if a group whose every start fails after `attempt_ms` is restarted on its node without end.
+
+        Its first restarts then leave the `restart_period_ms` before it has reached the `restart_threshold`.
+        """
+        if self.restart_action is RestartAction.DONT_RESTART or not self.restart_threshold:
+            return False
+        interval_ms = max(1, self.restart_delay_ms + attempt_ms)
+        return (self.restart_threshold - 1) * interval_ms + attempt_ms >= self.restart_period_ms
+
     @property
     def has_failback_window(self) -> bool:
         """Whether both ends of the failback window are set, to different hours."""

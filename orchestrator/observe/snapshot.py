@@ -81,8 +81,17 @@ class Snapshot(ClusterView):
         link = self.definition.link_of(vm.vm.network)
         cuts = (rule for rule in self.link_faults if rule.kind is LinkKind.NETWORK and rule.impairment is None)
         is_cut = any(rule.node == host and link in rule.ends for rule in cuts)
-        is_disconnected = any(member.node == host and "clients" in member.disconnected for member in self.members)
-        return f"{self.node_name(host)} has no link to its network" if is_cut or is_disconnected else ""
+        return f"{self.node_name(host)} has no link to its network" if is_cut or self._lacks_clients(host) else ""
+
+    def _lacks_clients(self, host: NodeId) -> bool:
+        return any(member.node == host and "clients" in member.disconnected for member in self.members)
+
+    def why_out_of_reach(self, name: str) -> str:
+        """Return why no client can reach the programs of a role, although they may run, or ""."""
+        group = self.group(name)
+        if group is None or not self._lacks_clients(group.owner):
+            return ""
+        return f"{self.node_name(group.owner)} is disconnected from clients"
 
     def readiness(self, vm: str) -> str | None:
         """Return READY, NOT_READY or NOT_VERIFIED for a real VM whose guest runs, and otherwise None."""

@@ -135,7 +135,10 @@ class GroupClients(FollowedGroups):
         assert self._snapshot is not None, "clients start with a snapshot"
         group = self.groups[key]
         name = group.role.name
-        return self._snapshot.why_unserved(name) or group.failed_provider(self._snapshot.group(name))
+        reason = self._snapshot.why_unserved(name) or group.failed_provider(self._snapshot.group(name))
+        if group.role.resources and not reason:
+            return self._snapshot.why_out_of_reach(name)
+        return reason
 
     def endpoints(self) -> Iterator[tuple[str, str]]:
         """Yield the name and HOST:PORT of each VM and role. Guests and floating addresses are named "NAME:PORT"."""

@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.hardware import start_problem
 from model.cluster.identity import share_server
 from model.cluster.move_types import failing_back_by, saving_us
 from model.cluster.policy import Policy, Priority
@@ -214,7 +215,16 @@ class GroupConditions:
         # The second detection time is for an election that splits the vote.
         regroup_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
         total_us = regroup_us + max(host_loss_us, restart_us) + timing.of_ms(_stop_ms(role)) + self._start_us(role)
+        total_us += timing.of_ms(self._failed_starts_ms(role, policy))
         return total_us / US_PER_S + MARGIN_S + START_PER_GROUP_S * len(self._cluster.groups)
+
+    def _failed_starts_ms(self, role: Role, policy: Policy) -> int:
+        """Return how long a VM may restart on the hosts that cannot run it, before it fails over to one that can."""
+        hosts = [node for node in self._cluster.definition.nodes if role.may_run_on(node.id)]
+        unfit = sum(bool(start_problem(role, host)) for host in hosts)
+        if unfit == len(hosts) or policy.restarts_forever():
+            return 0
+        return unfit * policy.restart_threshold * policy.restart_delay_ms
 
     def _start_us(self, role: Role) -> int:
         """Return how long a group may take to start: its boot, and its wait for those that a host starts first."""

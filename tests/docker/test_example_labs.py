@@ -97,6 +97,32 @@ def test_watch_agrees_with_a_script_of_plain_docker_commands(folder: UserFolder)
     assert len(orders & foreign) == 4
 
 
+WITH_PROGRAM = """cluster = { name = "PROGRAM", timing = "lab" }
+node = [{ name = "HV1" }, { name = "HV2" }]
+witness = { lun = 1 }
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "64 MiB" }]
+
+[[group]]
+name = "Shop"
+lun = 2
+owner = "HV2"
+resource = [{ name = "Server", type = "Generic Application", properties = { command_line = "sleep 3600" } }]
+"""
+
+
+def test_program_counts_as_down_while_its_container_is_disconnected_from_clients(folder: UserFolder) -> None:
+    (folder.path / "lab.toml").write_text(patient(WITH_PROGRAM))
+    project = f"{engine.PREFIX}-program"
+    folder.projects.append(project)
+    folder.hvc("up", "--compose", "--trust", "--project", project)
+    cable = f"{project}_clients {project}-hv2-1"
+    script = f"docker network disconnect {cable}; sleep 15; docker network connect {cable}"
+    command = [str(folder.program), "chaos", "--compose", "--watch", "--json", "--max-downtime=5"]
+    done = subprocess.run([*command, f"--workload={script}"], cwd=folder.path, capture_output=True, check=False)
+    (failed,) = (check for check in json.loads(done.stdout)["checks"] if check["outcome"] == "failed")
+    assert re.match(r"Shop was down for .*\(disconnect HV2 from clients\)", failed["text"])
+
+
 GROWING = """cluster = {{ name = "GROWING", profile = "ws2019", timing = "lab" }}
 node = [{{ name = "HV1" }}, {{ name = "HV2" }}{hosts}]
 witness = {{ lun = 1 }}

@@ -111,6 +111,14 @@ DEFECTS = {
         ),
         "host H1",
     ),
+    "RestartPeriod keeps the VM on a host without its switch": (
+        design(
+            ["", 'missing_switches = ["Prod"]', ""],
+            [ON_H1 + ', network = "Prod", restart_threshold = 3, restart_period_ms = 120000, restart_delay_ms = 60000'],
+            TWO_PATHS,
+        ),
+        "host H1",
+    ),
 }
 
 
@@ -271,6 +279,13 @@ def test_design_that_depends_on_placement_says_that_the_load_balancer_can_change
     roomy = design(["memory_mb = 16384"] * 3, vms, DISK, TWO_PATHS, profile="ws2019")
     assert any("load balancer" in limit for limit in assessed_design(LabForm(tight)).limits)
     assert not assessed_design(LabForm(roomy)).limits
+
+
+def test_vm_may_use_up_its_restarts_on_a_host_that_cannot_run_it() -> None:
+    vm = ON_H1 + ', network = "Prod", restart_threshold = 5, restart_delay_ms = 60000'
+    verdict = simulated_chaos(design(["", 'missing_switches = ["Prod"]', ""], [vm], DISK, TWO_PATHS), SHORT)
+    assert verdict.problems == []
+    assert max(gap.seconds for _, gap in verdict.timeline.gaps()) > 5 * 60
 
 
 def test_design_says_that_the_failure_of_a_chassis_with_several_hosts_is_left_out() -> None:

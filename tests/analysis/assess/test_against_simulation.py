@@ -140,6 +140,12 @@ def test_vm_without_a_disk_preempts_a_vm_on_the_host_that_it_fails_over_to() -> 
     assert MAY_PREEMPT in result.assumptions
 
 
+def test_vm_without_a_disk_that_restarts_forever_preempts_none() -> None:
+    vms = ['owner = "H1", priority = "high", restart_threshold = 10', 'owner = "H2", volume = "CSV2", priority = "low"']
+    result = result_of(design(["memory_mb = 1024"] * 2, vms, SHARE), "volume CSV1")
+    assert {vm.name: vm.fate for vm in result.worst.vms} == {"V1": VmFate.DOWN}
+
+
 def test_last_host_loses_quorum_with_the_witness_disk() -> None:
     """The simulator's checker must not count a masked witness disk as healthy."""
     vms = ["resiliency_period_ms = 60000", ""]
@@ -151,6 +157,19 @@ def test_vm_that_can_start_nowhere_is_not_retried_forever() -> None:
     hosts = ["", 'missing_switches = ["LAN"]']
     lab = design(hosts, ['owner = "H1", network = "LAN"'], SHARE, "[properties]\nRetryPeriodOnFailure = 60000")
     assert assess(lab, [case("host H1")]).results[0].worst.vms_down == ("V1",)
+
+
+@pytest.mark.parametrize(
+    ("threshold", "period_ms", "down"),
+    [(3, 120000, ("V1",)), (3, 121000, ()), (1, 60000, ()), (1000, 900000, ("V1",))],
+)
+def test_vm_stays_on_a_host_without_its_switch_if_its_restarts_expire_too_soon(
+    threshold: int, period_ms: int, down: tuple[str, ...]
+) -> None:
+    policy = f"restart_threshold = {threshold}, restart_period_ms = {period_ms}, restart_delay_ms = 60000"
+    lab = design(["", 'missing_switches = ["LAN"]', ""], [f'owner = "H1", network = "LAN", {policy}'], DISK)
+    assert assess(lab, [case("host H1")]).results[0].worst.vms_down == down
+    assert simulate(lab, [case("host H1")]).results[0].worst.vms_down == down
 
 
 RULE = '[[affinity]]\nname = "rule"\ngroups = ["V1", "V2"]\n'
