@@ -4,7 +4,7 @@
 # To use a package mirror, pass --build-arg PIP_INDEX_URL=... (`make docker-build` takes it from the environment).
 # Behind a proxy with a private certificate authority, pass --build-arg PYTHON_IMAGE=... with an image that trusts it.
 # Real VMs need QEMU, which is left out unless you pass --build-arg WITH_QEMU=1 (`hvc new image --qemu` does).
-ARG PYTHON_IMAGE=python:3.13-slim
+ARG PYTHON_IMAGE=python:3.15-slim
 
 FROM ${PYTHON_IMAGE} AS libraries
 ARG PIP_INDEX_URL=

@@ -1,6 +1,6 @@
 # Run `make help` for the targets. Each one installs what it needs into .venv.
 #
-#   PYTHON=...        the interpreter for .venv (3.11 or newer)
+#   PYTHON=...        the interpreter for .venv (3.15 or newer)
 #   NAME=...          what `make bench` or `make generate` runs
 #   ARGS="..."        extra arguments for the target's command: make demo ARGS=--help
 #   TEST_JOBS=N       parallel test processes (0: run in the foreground)

@@ -39,9 +39,4 @@ if TYPE_CHECKING:
     # mypy checks the names and types of the changed fields only for this function.
     from dataclasses import replace  # noqa: TID251
 else:
-
-    def replace(record, /, **changes):
-        """Return a copy of a value or dataclass with some fields changed, as `copy.replace` does from Python 3.13."""
-        if isinstance(record, Value):
-            return msgspec.structs.replace(record, **changes)
-        return dataclasses.replace(record, **changes)  # noqa: TID251
+    from copy import replace

@@ -9,10 +9,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-readonly pip_tools=7.6.2
-python=${PYTHON:-python3.11}
-if ! "$python" -c 'import sys; sys.exit(sys.version_info[:2] != (3, 11))' 2>/dev/null; then
-  echo "lock: needs Python 3.11, the oldest supported one; '$python' is not. Remedy: PYTHON=/path/to/python3.11 make generate NAME=locks" >&2
+readonly pip_tools=7.7.0
+python=${PYTHON:-python3.15}
+if ! "$python" -c 'import sys; sys.exit(sys.version_info[:2] != (3, 15))' 2>/dev/null; then
+  echo "lock: needs Python 3.15, the oldest supported one; '$python' is not. Remedy: PYTHON=/path/to/python3.15 make generate NAME=locks" >&2
   exit 1
 fi
 
@@ -39,8 +39,7 @@ project = tomllib.loads(pathlib.Path(sys.argv[1]).read_text())
 work = pathlib.Path(sys.argv[2])
 groups = project["dependency-groups"]
 extras = project["project"]["optional-dependencies"]
-# NiceGUI accepts a newer docutils than the last Sphinx for Python 3.11 does, and the dev lock extends the console's.
-console = extras["api"] + extras["console"] + extras["explain"] + extras["winrm"] + ["docutils<0.23"]
+console = extras["api"] + extras["console"] + extras["explain"] + extras["winrm"]
 (work / "run.in").write_text("\n".join(project["project"]["dependencies"] + groups["build"]) + "\n")
 (work / "console.in").write_text("\n".join(line for line in console if not line.startswith("hvcluster")) + "\n")
 (work / "dev.in").write_text("\n".join(groups["dev"]) + "\n")

@@ -5,8 +5,8 @@
 #   console  also the web console's dependencies
 #   dev      also the test and development tools
 #
-# Safe to interrupt and to run concurrently. PYTHON=/path/to/python selects the interpreter. The default is the first
-# Python 3.11 or newer, preferring an optimised build, which is about 20% faster.
+# Safe to interrupt and to run concurrently. PYTHON=/path/to/python selects the interpreter. The default is python3,
+# if it has at least the version in .python-version.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -39,21 +39,12 @@ if [ -x .venv/bin/python ] && holds "$kind" "$want"; then
   exit 0
 fi
 
-at_least_311='import sys; sys.exit(sys.version_info < (3, 11))'
-optimised='import ensurepip, sys, sysconfig
-flags = " ".join(str(sysconfig.get_config_var(name)) for name in ("CONFIG_ARGS", "PY_CORE_CFLAGS"))
-debian = "deb_system" in sysconfig.get_scheme_names()  # Debian uses PGO, but its flags do not show it
-sys.exit(sys.version_info < (3, 11) or not (debian or "--enable-optimizations" in flags or "-fprofile-use" in flags))'
+version=$(cat .python-version)
+is_supported="import sys; sys.exit(sys.version_info < (${version/./, }))"
 find_python() {
   local candidate
-  while [ -z "${PYTHON:-}" ] && read -r candidate; do
-    if "$candidate" -c "$optimised" </dev/null >/dev/null 2>&1; then
-      echo "$candidate"
-      return
-    fi
-  done < <(type -ap python3)
-  for candidate in ${PYTHON:+"$PYTHON"} python3 python3.14 python3.13 python3.12 python3.11; do
-    if command -v "$candidate" >/dev/null && "$candidate" -c "$at_least_311" >/dev/null 2>&1; then
+  for candidate in ${PYTHON:+"$PYTHON"} python3 "python$version"; do
+    if command -v "$candidate" >/dev/null && "$candidate" -c "$is_supported" >/dev/null 2>&1; then
       echo "$candidate"
       return
     fi
@@ -62,7 +53,7 @@ find_python() {
 }
 
 usable() { # created at this path, with a supported Python and a working pip
-  [ -x .venv/bin/python ] && .venv/bin/python -c "$at_least_311" 2>/dev/null &&
+  [ -x .venv/bin/python ] && .venv/bin/python -c "$is_supported" 2>/dev/null &&
     .venv/bin/python -m pip --version >/dev/null 2>&1 &&
     { [ ! -f .venv/.place ] || [ "$(cat .venv/.place)" = "$PWD" ]; }
 }
@@ -73,9 +64,9 @@ if ! usable; then
     requested=${PYTHON:-python3}
     found="is not installed"
     if command -v "$requested" >/dev/null; then found="is $("$requested" --version 2>&1 | head -n 1 || true)"; fi
-    fail "hvcluster needs Python 3.11 or newer; '$requested' $found" \
-      "on Debian 12 or newer: apt-get install python3 python3-venv" \
-      "or name another interpreter: PYTHON=/path/to/python3.12 make ..."
+    fail "hvcluster needs Python $version or newer; '$requested' $found" \
+      "install it from python.org, or with your package manager, uv or pyenv" \
+      "or name another interpreter: PYTHON=/path/to/python$version make ..."
   fi
   if ! "$python" -c 'import venv, ensurepip' 2>/dev/null; then
     fail "'$python' cannot make virtual environments: its venv or ensurepip module is missing" \

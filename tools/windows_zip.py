@@ -5,13 +5,12 @@
     hvcluster/lib/                    the parts of hvcluster and the libraries that these commands import
     hvcluster/Export-HvCluster.ps1
 
-The zip gets the Python version that runs this module, so that its bytecode can be compiled here. A folder that is
-read-only then starts as fast as any other.
+By default, the zip gets the Python version that runs this module. Its bytecode is compiled here, so that a folder that
+is read-only starts as fast as any other.
 """
 
 from __future__ import annotations
 
-import compileall
 import json
 import re
 import shutil
@@ -21,7 +20,6 @@ import tempfile
 import zipfile
 from importlib import metadata, resources
 from pathlib import Path
-from py_compile import PycInvalidationMode
 from typing import Final
 
 import click
@@ -37,7 +35,7 @@ OWN: Final = (
 """The folders and files of hvcluster that the zip contains, besides the entry point."""
 LIBRARIES: Final = (
     "ahocorasick-rs", "click", "defusedxml", "et-xmlfile", "evtx", "jinja2", "markupsafe", "msgspec", "ntstatus",
-    "openpyxl", "pyyaml", "rich", "tomli-w", "typing-extensions",
+    "openpyxl", "pyyaml", "rich", "tomli-w",
 )  # fmt: skip
 """The distributions that the zip contains, in the versions of the lock file."""
 _BINARIES: Final = (
@@ -53,7 +51,7 @@ _UNUSED_STANDARD_MODULES: Final = (
     "__pycache__", "distutils", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "site-packages", "test", "tkinter",
     "turtledemo", "unittest", "venv",
 )  # fmt: skip
-_PYTHON: Final = f"python{sys.version_info.major}{sys.version_info.minor}"
+OWN_VERSION: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 _README: Final = """\
 hvcluster for Windows: assess a Hyper-V failover cluster, and explain its outages.
 
@@ -74,18 +72,22 @@ This build was tested under Wine, not on Windows, and the script has never run a
 """
 
 
-def build(output: Path) -> None:
-    """Write the zip. Raises ClickException if micromamba is missing, and CalledProcessError if a download fails."""
+def build(output: Path, version: str = OWN_VERSION) -> None:
+    """Write the zip, with this version of Python.
+
+    Raises ClickException if micromamba is missing, and CalledProcessError if a download or the compiler fails.
+    """
     if shutil.which("micromamba") is None:
         raise click.ClickException("micromamba is needed to download CPython for Windows; install it, and try again")
     with tempfile.TemporaryDirectory(prefix="hvcluster-zip-") as scratch:
         work = Path(scratch)
         top = work / "hvcluster"
-        _add_python(top / "python", work)
-        _add_libraries(top / "lib", work)
+        compiler = _local_python(version, work)
+        _add_python(top / "python", work, version, compiler)
+        _add_libraries(top / "lib", work, version)
         _add_hvcluster(top / "lib", work)
         shutil.rmtree(top / "lib" / "bin", ignore_errors=True)  # scripts for this machine
-        _compile(top / "lib", beside_source=False)
+        _compile(compiler, top / "lib", beside_source=False)
         _write_launcher(top / "hvc.exe")
         licence = metadata.distribution("distlib").read_text("licenses/LICENSE.txt")
         assert licence, "distlib's wheel contains its licence"
@@ -97,14 +99,27 @@ def build(output: Path) -> None:
         shutil.move(shutil.make_archive(str(work / "result"), "zip", work, top.name), output)
 
 
-def _add_python(target: Path, work: Path) -> None:
-    prefix, version = work / "conda", f"python={sys.version_info.major}.{sys.version_info.minor}"
-    options = ["--yes", "--quiet", "--platform", "win-64", "--override-channels", "--channel", "conda-forge"]
-    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, version], check=True)
+def _download_python(version: str, prefix: Path, *options: str) -> None:
+    command = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
+    subprocess.run([*command, *options, "--prefix", prefix, f"python={version}"], check=True)
+
+
+def _local_python(version: str, work: Path) -> Path:
+    """Return an interpreter of this version that runs on this machine."""
+    if version == OWN_VERSION:
+        return Path(sys.executable)
+    _download_python(version, work / "local")
+    return work / "local" / "bin" / "python"
+
+
+def _add_python(target: Path, work: Path, version: str, compiler: Path) -> None:
+    prefix = work / "conda"
+    stem = "python" + version.replace(".", "")
+    _download_python(version, prefix, "--platform", "win-64")
     target.mkdir(parents=True)
     for pattern in _BINARIES:
         if not (files := list(prefix.glob(pattern))):
-            raise click.ClickException(f"conda-forge's {version} has no {pattern}; update _BINARIES in {__file__}")
+            raise click.ClickException(f"conda-forge's Python has no {pattern}; update _BINARIES in {__file__}")
         for file in files:
             shutil.copyfile(file, target / file.name)
     for record in (json.loads(file.read_bytes()) for file in prefix.glob("conda-meta/*.json")):
@@ -112,19 +127,20 @@ def _add_python(target: Path, work: Path) -> None:
             licences = Path(record["extracted_package_dir"]) / "info" / "licenses"
             shutil.copytree(licences, target / "licenses" / record["name"])
     library = shutil.copytree(prefix / "Lib", work / "Lib", ignore=shutil.ignore_patterns(*_UNUSED_STANDARD_MODULES))
-    _compile(library, beside_source=True)
-    with zipfile.ZipFile(target / f"{_PYTHON}.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+    _compile(compiler, library, beside_source=True)
+    with zipfile.ZipFile(target / f"{stem}.zip", "w", zipfile.ZIP_DEFLATED) as archive:
         for file in sorted(library.rglob("*.pyc")):
             archive.write(file, file.relative_to(library))
     # With this file, Python ignores the registry, the environment variables and the current folder.
-    (target / f"{_PYTHON}._pth").write_text(f"{_PYTHON}.zip\n.\n..\\lib\n", encoding="ascii")
+    (target / f"{stem}._pth").write_text(f"{stem}.zip\n.\n..\\lib\n", encoding="ascii")
 
 
-def _add_libraries(target: Path, work: Path) -> None:
+def _add_libraries(target: Path, work: Path, version: str) -> None:
     lock = (ROOT / "tools" / "locks" / "requirements-console.lock").read_text(encoding="utf-8").replace("\\\n", " ")
     pins = work / "requirements.txt"
     pins.write_text("\n".join(re.findall(rf"^(?:{'|'.join(LIBRARIES)})==.*", lock, re.MULTILINE)), encoding="utf-8")
-    _install(target, "--platform=win_amd64", "--only-binary=:all:", "--require-hashes", f"--requirement={pins}")
+    wheels = ("--platform=win_amd64", f"--python-version={version}", "--only-binary=:all:")
+    _install(target, *wheels, "--require-hashes", f"--requirement={pins}")
 
 
 def _add_hvcluster(target: Path, work: Path) -> None:
@@ -145,11 +161,12 @@ def _install(target: Path, *arguments: str) -> None:
     subprocess.run([*pip, f"--target={target}", *arguments], check=True)
 
 
-def _compile(folder: Path, *, beside_source: bool) -> None:
+def _compile(python: Path, folder: Path, *, beside_source: bool) -> None:
     """Compile bytecode that stays valid when unpacking changes the files' times."""
-    mode = PycInvalidationMode.CHECKED_HASH
-    if not compileall.compile_dir(folder, quiet=1, legacy=beside_source, stripdir=folder, invalidation_mode=mode):
-        raise click.ClickException(f"cannot compile {folder.name}; see the errors above")
+    options = ["-q", "--invalidation-mode=checked-hash", "-s", str(folder)]
+    if beside_source:
+        options.append("-b")
+    subprocess.run([python, "-m", "compileall", *options, folder], check=True)
 
 
 def _write_launcher(file: Path) -> None:
@@ -167,11 +184,12 @@ def _write_launcher(file: Path) -> None:
 
 @click.command()
 @click.argument("file", required=False, type=click.Path(path_type=Path, dir_okay=False))
-def main(file: Path | None) -> None:
+@click.option("--python", "version", default=OWN_VERSION, show_default=True, help="The Python version in the zip.")
+def main(file: Path | None, version: str) -> None:
     """Build the zip for Windows as FILE, by default in dist/. Needs micromamba, conda-forge and a package index."""
     file = file or ROOT / "dist" / f"hvcluster-{metadata.version('hvcluster')}-windows-x64.zip"
     try:
-        build(file)
+        build(file, version)
     except subprocess.CalledProcessError as error:
         raise click.ClickException(f"{Path(error.cmd[0]).name} failed; see its output above") from None
     click.echo(f"wrote {file} ({file.stat().st_size / 1e6:.1f} MB)")

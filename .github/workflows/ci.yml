@@ -24,6 +24,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5  # it reads .python-version
       - uses: mamba-org/setup-micromamba@v2  # for CSharpier
       - run: .ci/run  # make demo and make test in a bare container, then make test and make check
 
@@ -39,6 +40,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the tests of an upgrade build an earlier commit
+      - uses: actions/setup-python@v5  # it reads .python-version
       - run: .ci/run test-${{ matrix.part }}
 
   windows-zip:
@@ -47,6 +49,7 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5  # it reads .python-version
       - uses: mamba-org/setup-micromamba@v2
       - run: make windows-zip
       - name: Write the reports that Windows must reproduce
@@ -69,6 +72,7 @@ jobs:
         from: [zip, source]
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5  # it reads .python-version
       - uses: actions/download-artifact@v4
         with:
           name: windows-zip
@@ -103,6 +107,7 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5  # it reads .python-version
       - run: make demo
       - run: echo "$PWD/.venv/bin" >> "$GITHUB_PATH"
       - name: Fail over in a lab
@@ -128,7 +133,8 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2  # for the oldest and the newest Python
+      - uses: actions/setup-python@v5  # it reads .python-version
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run nightly
       - name: Upload the failing scenarios and the logs
         if: failure() || cancelled()

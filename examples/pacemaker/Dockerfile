@@ -1,5 +1,5 @@
 # One Debian 13 system for both guests. The base is the one that hvcluster's own containers use.
-FROM python:3.13-slim
+FROM python:3.15-slim
 RUN apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         systemd-sysv udev dbus kmod iproute2 e2fsprogs open-iscsi \
         corosync pacemaker pacemaker-cli-utils fence-agents-scsi \

@@ -22,7 +22,6 @@ from .toml_lines import KeyPath, Lines
 from .wording import format_names
 
 MAX_PROBLEMS: Final = 200  # keeps a file full of garbage from flooding the terminal
-_SYNTAX: Final = re.compile(r"^(.*?) \(at line (\d+), column (\d+)\)$")
 _LONG_NUMBER: Final = re.compile(r"[0-9_]{4000,}")
 _TYPE_NAMES: Final[dict[type, tuple[str, str]]] = {
     bool: ("true or false", "booleans"),
@@ -132,10 +131,9 @@ def parse_toml(data: str | bytes) -> tuple[str, dict[str, Any]]:
     try:
         return text, tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        match = _SYNTAX.match(error.args[0])  # before Python 3.14, only tomllib's message has the position
-        if match is None:
-            raise TomlSyntaxError(text.count("\n") + 1, f"invalid TOML: {error}", "complete the last line") from None
-        raise TomlSyntaxError(int(match[2]), f"invalid TOML: {match[1]}", f"see column {match[3]}") from None
+        if error.pos >= len(error.doc):
+            raise TomlSyntaxError(error.lineno, f"invalid TOML: {error}", "complete the last line") from None
+        raise TomlSyntaxError(error.lineno, f"invalid TOML: {error.msg}", f"see column {error.colno}") from None
     except RecursionError:
         raise TomlSyntaxError(1, "lists or tables are nested too deeply", "remove the extra levels") from None
     except ValueError:  # Python limits the number of digits in an integer

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 HANDLED = (signal.SIGTERM, signal.SIGINT)
 YOUNG_OBJECTS = 5_000
-"""New objects between two garbage collections. With Python 3.11's 700, several would interrupt each failover."""
+"""New objects between two garbage collections. With Python's default, they would interrupt a failover more often."""
 
 
 class StopSignal:

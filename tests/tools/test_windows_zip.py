@@ -1,10 +1,12 @@
 """Builds the zip for Windows, runs it under Wine, and compares its results with those on Linux.
 
-HVC_WINE is the command that runs a Windows program; the default is `wine`.
+HVC_WINE is the command that runs a Windows program; the default is `wine`. HVC_WINDOWS_PYTHON is the version of Python
+in the zip, for a mirror of conda-forge that lacks ours.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -47,7 +49,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         patch.setenv("WINEPREFIX", str(folder / "prefix"))
         patch.setenv("WINEDEBUG", "-all")
         run([*WINE, "cmd", "/c", "exit"], folder)  # the first program creates the prefix, and says so
-        windows_zip.build(folder / "hvcluster.zip")
+        windows_zip.build(folder / "hvcluster.zip", os.environ.get("HVC_WINDOWS_PYTHON", windows_zip.OWN_VERSION))
         with zipfile.ZipFile(folder / "hvcluster.zip") as archive:
             archive.extractall(folder / "My tools Łódź")
         yield folder / "My tools Łódź" / "hvcluster" / "hvc.exe"

@@ -26,7 +26,6 @@ class Frozen:
     @staticmethod
     def unpack(version: int, folder: Path) -> Frozen:
         with tarfile.open(FOLDER / f"format-{version}.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # it came with Python 3.11.4
             archive.extractall(folder)
         (folder / "state").mkdir()
         (folder / "labs").rename(folder / "state" / "hvcluster")

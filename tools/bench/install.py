@@ -16,7 +16,7 @@ import click
 
 from .harness import ROOT, BenchRun, Unavailable, entry, progress
 
-OLDEST_AND_NEWEST: Final = ("3.11", "3.15")
+SUPPORTED: Final = ("3.15",)
 STEP_TIMEOUT_S: Final = 900
 _PIP_INSTALL: Final = ("pip", "install", "--no-cache-dir")  # the cache may hold wheels that were compiled here
 _LOG: Final = ROOT / "tests" / "analysis" / "explain" / "logs" / "owner-dies-disks-taken.log"
@@ -71,7 +71,7 @@ def _check(run: BenchRun, version: str, python: str) -> None:
 
 @entry()
 @click.option(
-    "--python", "versions", multiple=True, default=OLDEST_AND_NEWEST, show_default=True, help="A version to check."
+    "--python", "versions", multiple=True, default=SUPPORTED, show_default=True, help="A version to check."
 )
 def command(run: BenchRun, versions: tuple[str, ...]) -> None:
     missing = []

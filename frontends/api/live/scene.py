@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.network_states import InterfaceState

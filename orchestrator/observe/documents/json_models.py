@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, get_type_hints
 
-from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
+from typing import TypedDict
 
 from .columns import Column
 

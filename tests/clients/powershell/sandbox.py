@@ -24,7 +24,7 @@ from hvcluster_client import Lab
 from tests.clients.powershell import relay
 from tests.repo.tree import ROOT
 
-IMAGE = "python:3.13-slim"
+IMAGE = "python:3.15-slim"
 _CONFINED = ("--user=65534:65534", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--network=none")
 
 

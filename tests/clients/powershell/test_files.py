@@ -67,7 +67,6 @@ def test_differencing_disk_finds_its_own_parent_and_accepts_no_other(tmp_path: P
     (tmp_path / "golden.raw").write_bytes(data)
     qemu_img("convert", "-f", "raw", "-O", "vhdx", tmp_path / "golden.raw", tmp_path / "golden.vhdx")
     with tarfile.open(HERE / "chains-of-format-13.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # it came with Python 3.11.4
         archive.extractall(tmp_path)
     with client_lab(HERE / "small.toml") as lab:
         assert_passes(lab.run_powershell(HERE / "chains.ps1", str(tmp_path), node="HV1", timeout=280))

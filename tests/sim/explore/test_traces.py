@@ -54,7 +54,7 @@ def test_trace_does_not_depend_on_hash_seed() -> None:
 def other_pythons() -> list[str]:
     """Return the installed interpreters of other Python versions that can run the simulator."""
     found: dict[tuple[int, int], str] = {}
-    candidates = [shutil.which(f"python3.{minor}") for minor in range(11, 16)]
+    candidates = [shutil.which(f"python3.{minor}") for minor in range(15, 20)]
     candidates += [str(path) for path in sorted(Path.home().glob(".pyenv/versions/3.*/bin/python3"))]
     for candidate in candidates:
         if candidate is None:
@@ -64,7 +64,7 @@ def other_pythons() -> list[str]:
         ran = subprocess.run([candidate, "-c", probe], env=env, capture_output=True, text=True, check=False)
         if ran.returncode == 0:
             major, minor = map(int, ran.stdout.split())
-            if (3, 11) <= (major, minor) != sys.version_info[:2]:
+            if (3, 15) <= (major, minor) != sys.version_info[:2]:
                 found[major, minor] = candidate
     return [found[version] for version in sorted(found)]
 
@@ -72,7 +72,7 @@ def other_pythons() -> list[str]:
 def test_trace_does_not_depend_on_python_version() -> None:
     others = other_pythons()
     if not others:
-        pytest.skip("no other Python version (3.11 or later) is installed")
+        pytest.skip("no other Python version (3.15 or later) is installed")
     first = traces(sys.executable, "0")
     for python in others[-amount(1, 2) :]:
         assert traces(python, "7") == first, python

@@ -1,4 +1,4 @@
-FROM python:3.13-slim
+FROM python:3.15-slim
 # Patroni 3.0.2 and a PostgreSQL that it supports are in Debian 12, so add that release to the image's sources.
 RUN for file in /etc/apt/sources.list /etc/apt/sources.list.d/*; do \
         [ ! -f "$file" ] || { old=$(sed s/trixie/bookworm/g "$file"); printf '\n%s\n' "$old" >> "$file"; }; \
