@@ -1,18 +1,13 @@
 """Reads a small TOML file of settings, such as failure rates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeVar
 
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.formats.toml_reader import Report, Schema, Table, TomlSyntaxError, parse_toml
 
-R = TypeVar("R")
 
-
-def read_settings(file: str, data: bytes, keys: Schema, parse: Callable[[Table], R]) -> R:
+def read_settings[R](file: str, data: bytes, keys: Schema, parse: Callable[[Table], R]) -> R:
     """Return what `parse` makes of `data`, the contents of `file`.
 
     Raises:

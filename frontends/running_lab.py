@@ -1,7 +1,5 @@
 """Reads the settings and state of a running lab, so that an assessment or a scenario can start from them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

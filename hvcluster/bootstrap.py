@@ -4,8 +4,6 @@ The wheel installs them under `hvcluster/app`, so that they cannot collide with 
 source checkout they are in the repository root. Every hvcluster process calls `activate` before it imports them.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from pathlib import Path

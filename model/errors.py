@@ -3,8 +3,6 @@
 Scripts rely on the statuses, so a status never changes its meaning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from typing import Final

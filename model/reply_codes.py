@@ -4,8 +4,6 @@ A code gives the kind of outcome. It decides the exit status, the Windows error 
 one case of that kind from the others, and exists only where some program needs it.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -4,8 +4,6 @@ They are msgspec structs: creating these objects dominates simulation time, and 
 The functions of `dataclasses` do not accept a struct, although mypy thinks so. Those below accept both.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import TYPE_CHECKING, Any, dataclass_transform
 

@@ -3,8 +3,6 @@
 Loads the saved state, connects the driver to the adapters, and serves until the node leaves the cluster or fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

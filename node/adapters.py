@@ -4,8 +4,6 @@ The adapters execute the core's effects and turn I/O into events, without making
 go to the driver through `offer`; all others go through `post`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

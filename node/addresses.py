@@ -1,7 +1,5 @@
 """The addresses of everything that a node connects to."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -4,12 +4,10 @@ Translates between protobuf and the driver. An invalid request is refused with a
 waits for the reply until the caller's deadline, or for `DEFAULT_DEADLINE_S` if the call has none.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import grpc
 import grpc.aio
@@ -48,9 +46,6 @@ SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
 DEFAULT_DEADLINE_S: Final = 30.0
 """The timeout for calls that have no deadline. A planned move takes only seconds."""
 MAX_DEADLINE_S: Final = 600.0
-
-RequestT = TypeVar("RequestT")
-ReplyT = TypeVar("ReplyT")
 
 
 class RequestHandler(Protocol):
@@ -299,7 +294,7 @@ def _fact(item: NumberedFact) -> node_pb2.FactLine:
     )
 
 
-def _deadline_s(context: grpc.aio.ServicerContext[RequestT, ReplyT]) -> float:
+def _deadline_s[RequestT, ReplyT](context: grpc.aio.ServicerContext[RequestT, ReplyT]) -> float:
     left_s = context.time_remaining()
     if left_s is None:
         return DEFAULT_DEADLINE_S

@@ -3,8 +3,6 @@
 The adapters apply the link faults through `net.link_faults`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -10,8 +10,6 @@
 `now` is CLOCK_MONOTONIC in microseconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque
@@ -455,7 +453,7 @@ def _runnable_us() -> int:
     """Return how long this thread has run or waited for a CPU, or 0 if unavailable (Linux only)."""
     try:
         ran, waited, _ = Path("/proc/thread-self/schedstat").read_text().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return (int(ran) + int(waited)) // 1000
 

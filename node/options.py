@@ -1,7 +1,5 @@
 """Parses and validates the command line and configuration of a node process. All errors are reported together."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Named, reschedulable timers for a node's core, on the asyncio event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ when piped. Our own colours bypass the filter through `echo` and `rich_console`,
 it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import io

@@ -5,8 +5,6 @@ empty or the user has consented. Consent is stored outside the file's folder, an
 or a scenario, it covers the listed accesses, whatever else is edited. For any other file, it covers one content.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json
@@ -127,7 +125,7 @@ def remembered_since_ns() -> int:
     try:
         _create_folder()
         return int(file.read_bytes()) if file.exists() else 0  # earlier versions wrote none
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return time.time_ns()
 
 

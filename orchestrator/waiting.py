@@ -4,8 +4,6 @@ Any code that may wait for long does so inside `waiting_for`. The command line c
 `reporting`. By default they are discarded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -7,8 +7,6 @@ This folder is both the compiler's include root and a Python import root, so the
 ...` lines work unmodified. Use the locked compiler version (`make generate`): other versions produce different output.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

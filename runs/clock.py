@@ -4,12 +4,8 @@ Code that runs in both worlds is written as coroutines that wait only through a 
 its world instead of suspending, so those coroutines need no event loop there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
-from typing import Any, Protocol, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any, Protocol
 
 
 class Clock(Protocol):
@@ -28,12 +24,12 @@ class ShownWait(Protocol):
     reason: str
 
 
-def run_in_virtual_time(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run_in_virtual_time[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that never suspends. Raises RuntimeError if it does."""
     try:
         coroutine.send(None)
     except StopIteration as end:
-        result: _T = end.value
+        result: T = end.value
         return result
     coroutine.close()
     raise RuntimeError("a coroutine in virtual time has waited for real I/O")

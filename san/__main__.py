@@ -4,8 +4,6 @@ Opens the data directory, creates the configured LUNs, and serves until stopped.
 graceful stop, 2 for bad arguments or an unusable directory, 3 if a port is in use, 4 if the backing store failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

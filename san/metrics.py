@@ -1,7 +1,5 @@
 """Serves the array's counters over HTTP in the Prometheus text format (version 0.0.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ The services translate between protobuf messages and calls to `Target`. Every in
 counted, and logging is rate-limited per sender.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The guest prints `boot N` on its first serial port once N is on the disk. The 16
 operating system, compiler or external file is needed.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, Literal
 

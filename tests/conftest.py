@@ -1,7 +1,5 @@
 """Settings for every test run. CONTRIBUTING.md describes the markers."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

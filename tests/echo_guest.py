@@ -7,8 +7,6 @@ The guest keeps no TCP state. It returns each segment with the addresses swapped
 turns a SYN into a SYN-ACK with the same sequence number. The client then receives its own data and acknowledgements.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # All data is in the segment 0x1000: the packet at 0x1000, the counter at 0xF800 and the ring's index mask at 0xF802.

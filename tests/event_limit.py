@@ -4,8 +4,6 @@ An unmarked test may simulate MAX_EVENTS events. Its fixtures have a budget of t
 which test is the first to use a shared one. Events in other processes are not counted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

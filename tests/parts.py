@@ -1,7 +1,5 @@
 """Assigns each system test to one part. Each part has a target, and `make test-system` runs them all."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

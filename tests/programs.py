@@ -1,7 +1,5 @@
 """The optional programs. A test declares them with `pytest.mark.needs(NAME, ...)`, and is skipped if one is missing."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -4,8 +4,6 @@ xdist schedules in its controller, which sees the ids of the tests but not their
 effect with xdist 3.8 and pytest 9.2, and would not keep files together. So the first worker writes the units to a file.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import tempfile

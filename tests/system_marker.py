@@ -1,7 +1,5 @@
 """Keeps labs out of `make test`: without the `system` marker, `launcher.up` and the preloaded `hvc` start none."""
 
-from __future__ import annotations
-
 import functools
 import os
 from typing import Any

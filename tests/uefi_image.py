@@ -3,8 +3,6 @@
 The loader increments the variable when it starts and after each key, and then prints `@N` on the serial port.
 """
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import zlib

@@ -1,7 +1,5 @@
 """Install the two wheels as a user would."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import sysconfig

@@ -4,8 +4,6 @@ The rows are in tests/repo/conformance.toml. Tests name their rows with the `con
 source without running them. With --check, exit with status 1 if the page is out of date.
 """
 
-from __future__ import annotations
-
 import ast
 import tomllib
 from collections.abc import Iterator

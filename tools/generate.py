@@ -1,7 +1,5 @@
 """`make generate`: rewrite the generated files."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

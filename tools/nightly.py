@@ -1,7 +1,5 @@
 """`make nightly`: run the checks that take hours or use fresh seeds, one after another."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """`make generate`: write the protobuf messages of the operations."""
 
-from __future__ import annotations
-
 import textwrap
 import zlib
 from collections.abc import Iterator

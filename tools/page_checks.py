@@ -3,8 +3,6 @@
 Each check returns a list of problems, which is empty if the page passes. Text inside a canvas is not checked.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator

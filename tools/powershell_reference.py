@@ -9,8 +9,6 @@ modules by reflection. The stubs are more exact, so the documentation adds only 
 Run this after adding a cmdlet of a module that is not in COMPLETE.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -4,8 +4,6 @@ A line of the list has a path and the values that it may have, such as `NodeUp.n
 A line may be added. One that goes needs a row in `model.formats.upgrades`, and so does a new required field.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make test-system`: run the parts of the system tests, one after another."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

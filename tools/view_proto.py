@@ -1,7 +1,5 @@
 """`make generate`: write the protobuf messages of a node's view."""
 
-from __future__ import annotations
-
 import inspect
 from enum import Enum
 from pathlib import Path

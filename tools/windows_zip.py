@@ -9,8 +9,6 @@ By default, the zip gets the Python version that runs this module. Its bytecode 
 is read-only starts as fast as any other.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

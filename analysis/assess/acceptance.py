@@ -1,7 +1,5 @@
 """Decides which weaknesses a lab file accepts, with `accepted_failures` in [cluster]."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Final

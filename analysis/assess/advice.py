@@ -6,8 +6,6 @@ cluster is assessed in full. A change that makes another failure worse is accept
 harm, as `harm` weighs them. Up to three changes are combined. The number of assessments has a fixed bound.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -241,7 +239,7 @@ class _Search:
         if (change := shorten_resiliency(lab, before)) is None:
             return None
         after = self._assess_in_full(change.lab)
-        pairs = map(Difference, before.results, after.results)
+        pairs = map(Difference, before.results, after.results, strict=True)
         faster = tuple(pair for pair in pairs if pair.after.worst.downtime.total < pair.before.worst.downtime.total - 1)
         if not faster or self._weights.compare(before, after).worse:
             return None

@@ -1,7 +1,5 @@
 """Describes advice in sentences, for the terminal, the HTML report and the console."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator
 from typing import Final

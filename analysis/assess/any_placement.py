@@ -4,8 +4,6 @@ The check lets every VM float (see `orders.moves`). That allows more placements 
 So a yes is a guarantee, whereas a no means only that nothing was shown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 from typing import Final

@@ -4,8 +4,6 @@ An assumption of a verdict is one that the user can confirm, by setting a key or
 assumptions of the report are the limits of the model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 from typing import Final

@@ -9,8 +9,6 @@ then last for r1 * r2 / (r1 + r2) on average (Billinton and Allan, "Reliability 
 approximate methods for parallel systems). A pair adds only the VMs that neither of its failures leaves down alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Describes the expected downtime per year, for the terminal, the HTML report, the console and JSON."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Any, Final

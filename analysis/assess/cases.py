@@ -1,7 +1,5 @@
 """Lists the failures of a cluster, and the faults that cause each of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import combinations, permutations, product
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """A change to a cluster: its description, its cmdlets, the edits of the lab file, and the lab that results."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

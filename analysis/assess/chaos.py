@@ -1,7 +1,5 @@
 """Tells a chaos run which failures to open with, and plays a default run in the simulator."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Reads the true state of one simulated cluster: who leads, which groups serve, and why the others do not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.cluster.definition import Role

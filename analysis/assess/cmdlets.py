@@ -3,8 +3,6 @@
 Source: Microsoft Learn, "about_Quoting_Rules" and "about_Wildcards".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ Hosts that fail together are detected up to a heartbeat apart, and the VMs of th
 that survives can see either order, whereas a new leader finds all hosts missing at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, product

@@ -1,7 +1,5 @@
 """Adds up what a sequence of faults has broken, so that a case can be assessed without simulating each fault."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

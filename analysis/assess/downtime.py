@@ -1,7 +1,5 @@
 """Derives each VM's fate and downtime from the facts of a simulation, and from what only the simulator can observe."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -5,8 +5,6 @@ the VMs, and `verdicts` whether another order of placement could end differently
 cover, and labs with a guest cluster, take the first two answers from the full simulation.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -8,8 +8,6 @@ For example, "host A, then host B" has two stages. A VM that goes from A to B in
 second. A case that this model does not cover raises NeedsSimulation.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Weighs what a failure costs, and compares the assessments of a cluster before and after a change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple

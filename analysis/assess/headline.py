@@ -1,7 +1,5 @@
 """Counts the failures that a cluster survives, leaving out those that no failover cluster can survive."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

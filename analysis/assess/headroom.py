@@ -12,8 +12,6 @@ Example: two hosts offer 16 GB each, and each runs a 4 GB VM. 24 GB are free, bu
 everything, so the headroom for one failure is 8 GB.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Describes the headroom in a table and sentences, for the terminal, the HTML report and the console."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from typing import Final
@@ -95,6 +93,6 @@ def format_headroom(headroom: Headroom, width: int = 100) -> str:
         return ""
     table = [HEADINGS, *rows(headroom)]
     widths = [max(map(cell_len, column)) for column in zip(*table, strict=True)]
-    lines = ["  " + "   ".join(map(set_cell_size, row, widths)).rstrip() for row in table]
+    lines = ["  " + "   ".join(map(set_cell_size, row, widths, strict=True)).rstrip() for row in table]
     wrapped = (textwrap.fill(note, width, initial_indent="- ", subsequent_indent="  ") for note in notes(headroom))
     return "\n".join([TITLE, *lines, *wrapped])

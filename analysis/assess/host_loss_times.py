@@ -4,8 +4,6 @@ A host pauses a volume once it misses the volume's coordinator, and loses the vo
 rules are those of `node/core/owner/volume_state.py`; a test compares these times with the full simulation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -4,8 +4,6 @@ The markup is in `templates/`, which escapes every value. The public functions r
 would escape any HTML that the console adds to it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Lists the forms of a lab that a chaos run assesses, because the running lab can hide a weakness of its design."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain

@@ -4,8 +4,6 @@ Every command commits at once. The hosts are replaced by timers: a VM is online 
 time to save it, and handed over after the time to copy its memory. A host starts `concurrent_starts` VMs at a time.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Container, Mapping

@@ -3,8 +3,6 @@
 The cluster takes such a group offline on purpose, so nothing else in an assessment expects it to run.
 """
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.policy import Priority
 from model.lab.lab import Lab

@@ -9,8 +9,6 @@ Example: of five hosts, two fail. The other three are a majority, so votes are c
 hosts keep quorum only if the failed hosts have lost their votes by then, so that stage is simulated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache

@@ -1,7 +1,5 @@
 """The changes that might help if VMs stay down for lack of memory: moves, priorities, more memory and more hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from itertools import count as count_from

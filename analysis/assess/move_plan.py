@@ -10,8 +10,6 @@ Example: hosts A and B have 6 GB free each, so the 8 GB VM of host C fits on nei
 leaves gaps of 8 GB and 4 GB, and the failure of C is survived.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Splits the running hosts into the sets that can still reach each other and the witness."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """How often each kind of failure happens, and how long its repair takes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source for pools: Microsoft, "Understanding cluster and pool quorum" and "Fault tolerance and storage efficiency".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from model import operations as op

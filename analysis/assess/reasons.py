@@ -1,7 +1,5 @@
 """Explains why the leader has found no host for a group."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.definition import Role

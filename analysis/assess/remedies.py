@@ -4,8 +4,6 @@ Nothing here decides whether a change helps. Each remedy proposes a change from 
 `advice` assesses it. The remedies for a lack of memory are in `memory_remedies`.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Turns a row of an assessment into a scenario that `hvc sim run` and `hvc run` replay and check."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Selects cases by the names that users write, and decides whether an assessment meets a requirement."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from model.errors import Exit, Failure, find

@@ -4,8 +4,6 @@ An `Assessment` has one `CaseResult` for each `FailureCase`. It has a `Verdict`,
 state in which the cluster was found to settle. Durations are in seconds at the timings of Windows Server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum

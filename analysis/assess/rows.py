@@ -4,8 +4,6 @@ The terminal, the HTML report and the console show the same rows. Their number a
 size of the cluster; the JSON output has the rest.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -21,8 +21,6 @@ Example: a host dies, and its VMs have a resiliency period of 240 s. The lab run
 and all is quiet, skips to one heartbeat before the period ends, and then runs until the VMs have started elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 It predicts what hvcluster itself does, for What if and for replay, and is the reference for the faster `failover`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The state of a running lab, from which an assessment can start instead of from a newly formed cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from model.scenario.actions import Action

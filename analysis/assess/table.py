@@ -1,7 +1,5 @@
 """Formats an assessment for a terminal. The length of the text does not grow with the size of the cluster."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -50,7 +48,7 @@ def format_availability(availability: Availability, width: int = 100) -> str:
     if rows := availability_text.rows(availability):
         cells = [availability_text.HEADINGS, *rows]
         widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-        lines += ["  ".join(map(str.ljust, row, widths)).rstrip() for row in cells] + [""]
+        lines += ["  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in cells] + [""]
     return "\n".join(lines + _wrapped(availability_text.caveats(availability), width, "- ", "  "))
 
 

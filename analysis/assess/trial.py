@@ -1,7 +1,5 @@
 """One simulated lab in which a case is tried: it boots, takes up a starting condition, fails, and settles."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

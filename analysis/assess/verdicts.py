@@ -5,8 +5,6 @@ fails. If there is an order of each sort, the verdict depends on placement. A se
 nothing, and the result then says what was not assessed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, product

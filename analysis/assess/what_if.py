@@ -1,7 +1,5 @@
 """Predicts one case from the exact state of a cluster, optionally with another witness or version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, fields
 from typing import Final

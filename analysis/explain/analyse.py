@@ -14,8 +14,6 @@ Example: a DNS error occurs every hour. At 02:41, HV-3 is removed and its VMs fa
 DNS error of 02:30 is background, not its cause.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass

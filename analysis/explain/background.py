@@ -1,7 +1,5 @@
 """Summarises the background: one entry for each kind of message, whatever node or object it names."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass

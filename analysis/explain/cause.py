@@ -1,7 +1,5 @@
 """The Cause type, the classes of causes, and helpers shared by the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -4,8 +4,6 @@ The rules run independently. The tables in this module identify causes that mere
 become part of it.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import defaultdict

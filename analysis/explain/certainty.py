@@ -1,12 +1,10 @@
 """Decides how certain a cause is. No rule decides this for itself."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from itertools import chain
-from typing import Final, TypeVar
+from typing import Final
 
 from model.values import replace
 
@@ -21,7 +19,6 @@ from .logs.records import UNTIMED, Line
 from .problems import is_error
 from .windows import CAUSE_WINDOW, SIMULTANEOUS, between, by_time, just_before
 
-_Logged = TypeVar("_Logged", bound=Line | LogEvent)
 _FOLDED: Final = timedelta(minutes=1)
 """How much later than a folded line its copies can be."""
 CONTRADICTED_BY: Final[dict[str, tuple[Kind, ...]]] = {
@@ -92,7 +89,7 @@ def _names(cause: Cause, effect: Effect) -> bool:
     )
 
 
-def _nearby(items: Sequence[_Logged], cause: Cause) -> Sequence[_Logged]:
+def _nearby[Logged: Line | LogEvent](items: Sequence[Logged], cause: Cause) -> Sequence[Logged]:
     """Return the lines or events for which `is_near` can be true."""
     if not items or cause.evidence[0].line.time is None:
         return items

@@ -6,8 +6,6 @@ logs of a group come from different nodes, overlap in time, and give no node id 
 Example: two logs of Monday that both call node 1 "HV-1" form a cluster. A third that calls it "SQL-1" starts another.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

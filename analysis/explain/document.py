@@ -1,7 +1,5 @@
 """Formats a report as JSON data. docs/how-to/explain.md describes the fields."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

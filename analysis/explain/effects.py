@@ -1,7 +1,5 @@
 """Finds the effects in a log: a node left, quorum was lost, or a role, VM or volume failed or moved unasked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from enum import Enum

@@ -1,7 +1,5 @@
 """Formats reports as one HTML page without scripts or other files, so that it can be mailed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Any, Final, TypeAlias

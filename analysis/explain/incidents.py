@@ -4,8 +4,6 @@ Effects belong to one incident if one cause accounts for them, if they concern t
 are simultaneous, or if they closely follow the departure of a node. Nothing else joins them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

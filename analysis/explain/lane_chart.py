@@ -1,7 +1,5 @@
 """Draws lanes on a time axis, as SVG without scripts. It needs matplotlib, an optional dependency."""
 
-from __future__ import annotations
-
 import importlib
 import io
 import re

@@ -1,7 +1,5 @@
 """Reads from one log when nodes left the cluster, and when they came back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Final

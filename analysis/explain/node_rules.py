@@ -3,8 +3,6 @@
 Each rule detects one cause and is independent of the others. Sources: docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -10,8 +10,6 @@ Example: HV-1 and HV-2 log that HV-3 stopped responding. If HV-3 logs that it lo
 HV-3 was cut off. If the log of HV-3 just ends at that time, the one cause is that HV-3 died.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta

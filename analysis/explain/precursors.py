@@ -1,7 +1,5 @@
 """Links a warning to the failure that followed it, if a known mechanism leads from one to the other."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Counts and groups the warnings and errors of a log."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

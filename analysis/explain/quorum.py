@@ -1,7 +1,5 @@
 """Summarises what a log shows about quorum."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .logs.case import Case

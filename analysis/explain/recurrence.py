@@ -8,8 +8,6 @@ A series is all occurrences of one message in one log. Two kinds of series are s
   occasion is an incident, and the rest are counted as repeats of that incident.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

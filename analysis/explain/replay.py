@@ -5,8 +5,6 @@ Nodes are renamed HyperV-1, HyperV-2, ... in id order, and nothing else about th
 cannot be simulated, such as a missing account, appear only in the scenario's `why` text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

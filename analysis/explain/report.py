@@ -1,13 +1,11 @@
 """Formats a report for a terminal: the list of incidents, the chosen incident, and the background."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import chain, groupby
 from textwrap import shorten
-from typing import Final, TypeVar
+from typing import Final
 
 from model.formats.counts import count
 from model.formats.wording import join_names
@@ -36,7 +34,6 @@ WIDTH: Final = 120
 COLLAPSED: Final = frozenset({Kind.GROUP_MOVED, Kind.MOVE_REQUESTED, Kind.ONLINE, Kind.DISK_TAKEN})
 """Events that happen to all groups of a node at once. Long sequences of them are collapsed."""
 MAX_UNCOLLAPSED: Final = 3
-_Item = TypeVar("_Item")
 
 
 def text_lines(
@@ -93,7 +90,7 @@ class _Writer:
             text += " Use --unknown to list the others."
         return text
 
-    def _first(self, items: Sequence[_Item], limit: int) -> Sequence[_Item]:
+    def _first[Item](self, items: Sequence[Item], limit: int) -> Sequence[Item]:
         return items if self._full else items[:limit]
 
     def _row(self, text: str) -> str:

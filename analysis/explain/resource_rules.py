@@ -3,8 +3,6 @@
 Each rule detects one cause and is independent of the others. Sources: docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ Invariant: a pattern is called regular only if `MAJORITY` of the occasions or in
 Example: 23:55, 00:05 and 00:00 on three nights in a row are "every night at about 00:00".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo

@@ -1,7 +1,5 @@
 """Turns the events of an excerpt into the steps of a timeline."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

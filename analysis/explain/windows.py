@@ -1,12 +1,10 @@
 """Time windows, and searches in events that are sorted by time. No search reads more than its window."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from operator import attrgetter
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 SIMULTANEOUS: Final = timedelta(seconds=5)
 """Events this close together count as simultaneous, because components log with a delay and in any order."""
@@ -28,38 +26,37 @@ class Timed(Protocol):
         """The time by which it is sorted."""
 
 
-_Item = TypeVar("_Item", bound=Timed)
 by_time: Final = attrgetter("at")
 
 
-def between(items: Sequence[_Item], start: datetime, end: datetime) -> Sequence[_Item]:
+def between[Item: Timed](items: Sequence[Item], start: datetime, end: datetime) -> Sequence[Item]:
     """Return the items from `start` to `end`, both included."""
     return items[bisect_left(items, start, key=by_time) : bisect_right(items, end, key=by_time)]
 
 
-def near(item: Timed, others: Sequence[_Item], span: timedelta = CAUSE_WINDOW) -> Sequence[_Item]:
+def near[Item: Timed](item: Timed, others: Sequence[Item], span: timedelta = CAUSE_WINDOW) -> Sequence[Item]:
     """Return the items of `others` that are within `span` of `item`."""
     return between(others, item.at - span, item.at + span)
 
 
-def just_before(item: Timed, others: Sequence[_Item], span: timedelta = CAUSE_WINDOW) -> Sequence[_Item]:
+def just_before[Item: Timed](item: Timed, others: Sequence[Item], span: timedelta = CAUSE_WINDOW) -> Sequence[Item]:
     """Return the items of `others` in the `span` up to and including the time of `item`."""
     return between(others, item.at - span, item.at)
 
 
-def just_after(item: Timed, others: Sequence[_Item], span: timedelta = CAUSE_WINDOW) -> Sequence[_Item]:
+def just_after[Item: Timed](item: Timed, others: Sequence[Item], span: timedelta = CAUSE_WINDOW) -> Sequence[Item]:
     """Return the items of `others` in the `span` from the time of `item`."""
     return between(others, item.at, item.at + span)
 
 
-def around(run: Sequence[Timed], others: Sequence[_Item]) -> Sequence[_Item]:
+def around[Item: Timed](run: Sequence[Timed], others: Sequence[Item]) -> Sequence[Item]:
     """Return the items of `others` during `run`, or within `CONSEQUENCE_WINDOW` of it."""
     return between(others, run[0].at - CONSEQUENCE_WINDOW, run[-1].at + CONSEQUENCE_WINDOW)
 
 
-def runs(items: Iterable[_Item], gap: timedelta = CONSEQUENCE_WINDOW) -> Iterator[tuple[_Item, ...]]:
+def runs[Item: Timed](items: Iterable[Item], gap: timedelta = CONSEQUENCE_WINDOW) -> Iterator[tuple[Item, ...]]:
     """Split items wherever two are more than `gap` apart."""
-    run: list[_Item] = []
+    run: list[Item] = []
     for item in items:
         if run and item.at - run[-1].at > gap:
             yield tuple(run)

@@ -1,7 +1,5 @@
 """Sentences that the text, JSON and HTML reports share."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Converts the export of a Hyper-V cluster to a lab file."""
 
-from __future__ import annotations
-
 from statistics import median_high
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The lab file that an import builds up, with what it assumes, lacks and leaves out."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The reader also accepts the forms that Windows PowerShell 5.1 gives a file that 
 enum as its number, a one-element array as its element, an array as `{"value": [...], "Count": n}`, and null as `{}`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -112,7 +110,7 @@ def read_export(data: bytes) -> ExportRecord:
         raise ExportInvalid("the file is neither UTF-8 nor UTF-16", "copy it again without converting it") from None
     except json.JSONDecodeError as error:
         raise ExportInvalid(f"the file is not complete JSON (line {error.lineno}: {error.msg})") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ExportInvalid("the file has a number that is too long, or is nested too deeply") from None
     if not isinstance(document, dict) or document.get("Format") != FORMAT:
         raise ExportInvalid(f"the file was not written by {SCRIPT.name}")

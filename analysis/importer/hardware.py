@@ -1,7 +1,5 @@
 """Imports the differences between hosts: processors, virtual switches, and ISO files on local drives."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Finds what ties an exported VM to its host, beyond the switches, ISO files and processors that a lab describes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Joins the parts of an export: each host with its fault domains, and each VM role with its Hyper-V VM and disks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

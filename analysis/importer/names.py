@@ -1,7 +1,5 @@
 """Chooses the names that an imported lab uses. Every name in the lab file and in the remarks comes from here."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections import Counter
 from enum import Enum

@@ -1,7 +1,5 @@
 """Writes the lab file of a cluster that is planned for a list of VMs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

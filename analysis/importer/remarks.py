@@ -1,7 +1,5 @@
 """Everything that an import can say about what it lacks, assumes or leaves out."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .draft import Remark

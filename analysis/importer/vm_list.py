@@ -4,8 +4,6 @@ Both are tables with one VM per row, and the columns of the sheet vInfo are amon
 Headings are matched without regard to case, spaces or punctuation.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

@@ -1,7 +1,5 @@
 """Writes the LUNs and volumes of an imported lab."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ clock and no randomness: the caller decides when the leader detects a failure. A
 the losing side (see `cut`).
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Collection
 

@@ -4,8 +4,6 @@ It applies the cluster's own vote rules and needs no lab. A `Situation` holds a 
 (steps) applied to it. `Situation.code` encodes both for use in a URL.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Collection, Mapping

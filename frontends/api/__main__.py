@@ -1,7 +1,5 @@
 """The API of one local lab as a program. The first `hvc pwsh` starts it for all later sessions."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

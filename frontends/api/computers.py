@@ -1,7 +1,5 @@
 """The lab's nodes as computers on a network: their names, addresses and versions of Windows."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import APIRouter, Path

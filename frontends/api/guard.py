@@ -1,7 +1,5 @@
 """Blocks cross-site requests to the console and the API, and serves only /metrics on the metrics address."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 uvicorn's own `limit_concurrency` never drops a silent client, so such clients could lock out all others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

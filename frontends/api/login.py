@@ -5,8 +5,6 @@ cookie to every port of a host, including those of VMs and of other users, so th
 itself stays in the browser's local storage, which belongs to one port. A page must present it before it acts.
 """
 
-from __future__ import annotations
-
 import functools
 import html
 import string

@@ -1,7 +1,5 @@
 """Error responses, as RFC 9457 problem documents with a remedy."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Annotated, Any, Final
 

@@ -4,8 +4,6 @@ A docstring may end with a `Returns:` section, and with a `Raises:` section whos
 become the descriptions of the responses. `tools/client.py` turns the result into the Python client's docstrings.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -5,8 +5,6 @@ equivalent, the parentheses around it are left out, or else its clause. Clauses 
 alternative its own.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

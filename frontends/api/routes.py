@@ -3,8 +3,6 @@
 The API returns the same documents as `hvc --json`, and calls the same functions in `orchestrator.operate`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """The requests and responses of the routes under /runs. No request has a field for a command or a path."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field

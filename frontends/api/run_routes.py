@@ -1,7 +1,5 @@
 """The routes that watch or attack the lab and give a verdict, as `hvc chaos` does."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """Recognizes the requests of PowerShell sessions, and tells a session which known differences its request has met."""
 
-from __future__ import annotations
-
 import json
 from contextvars import ContextVar
 from typing import Final

@@ -1,7 +1,5 @@
 """Builds and serves the application with the HTTP API and the metrics. The console adds its pages to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -3,8 +3,6 @@
 The timer runs in the API's process, so it outlives the session that started it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Annotated, Final

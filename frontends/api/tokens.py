@@ -4,8 +4,6 @@ A server keeps the tokens that it starts with. Each running server has a record,
 `hvcluster_client.credentials` reads the same files.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The route that runs the validation tests, as `hvc cluster test` and Test-Cluster do."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import APIRouter

@@ -5,8 +5,6 @@ functions that need it, so startup stays fast. Results go to standard output; pr
 `errors.Exit` defines the exit statuses.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys
@@ -170,7 +168,7 @@ def run(arguments: list[str]) -> int:
     except ClickException as error:
         error.show()
         return Exit.USAGE
-    except (Abort, KeyboardInterrupt):
+    except Abort, KeyboardInterrupt:
         return interrupted()
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

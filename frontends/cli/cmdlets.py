@@ -4,8 +4,6 @@ The first argument is PowerShell code: a cmdlet's name, or a whole line. The she
 arguments, so `command_line` quotes them again.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

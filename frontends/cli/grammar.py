@@ -4,8 +4,6 @@
 as in `hvc vm export`, or is a short verb for a lab, a fault or a move. See decision 0082.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

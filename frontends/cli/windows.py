@@ -1,7 +1,5 @@
 """What the command line does differently on Windows: it refuses to run a lab, and it expands wildcards itself."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

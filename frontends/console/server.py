@@ -1,7 +1,5 @@
 """Builds the console application by adding the pages to the API application."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds PowerShell, and builds the modules for it into a cache."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

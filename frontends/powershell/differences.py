@@ -1,7 +1,5 @@
 """Reads `clients/powershell/differences.toml`: the known differences from Windows Server that a session reports."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterator
 from typing import Final

@@ -6,8 +6,6 @@ A request is a line of JSON with an `action` and a `path`, and then a series of 
 A series ends with an empty frame, or with an error.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import struct

@@ -1,7 +1,5 @@
 """Generates the repetitive parts of a PowerShell module from its tables: C#, the manifest, default columns and help."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Generates the C# properties and the help of a cmdlet's parameters."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from html import escape

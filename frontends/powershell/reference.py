@@ -1,7 +1,5 @@
 """Reads `clients/powershell/reference.toml`: the signatures, enums and property lists of Windows Server's modules."""
 
-from __future__ import annotations
-
 import functools
 import tomllib
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The command line and the environment of a PowerShell session on a node."""
 
-from __future__ import annotations
-
 import functools
 import os
 import subprocess

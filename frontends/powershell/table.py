@@ -3,8 +3,6 @@
 `clients/powershell/README.md` documents their format.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The WinRM service as a program. `hvc up --winrm` and the compose profile `winrm` start it."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ As on Windows, NTLM authenticates a TCP connection, and messages over HTTP must 
 accepted only over HTTPS.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hmac

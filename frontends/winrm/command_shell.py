@@ -1,7 +1,5 @@
 """The `cmd` shell, which pywinrm, Ruby, OpenTofu and Ansible use. Each command is a process of the package `cmd`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

@@ -1,7 +1,5 @@
 """The HTTP listener of one node. It dies, freezes and returns with the node's process."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import ssl
@@ -121,5 +119,5 @@ async def _read_body(request: web.BaseRequest) -> bytes:
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT_S):
             return await request.clone(client_max_size=MAX_REQUEST_BYTES).read()
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         raise web.HTTPRequestTimeout from None

@@ -1,7 +1,5 @@
 """The owner-only folder of a lab's WinRM service: its password, its certificate and the record of its ports."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final
@@ -63,7 +61,7 @@ class WinrmFiles:
         """Return the record of the current or last run, or None if there is no readable one."""
         try:
             return canonical_json.load(Endpoints, self._record.read_bytes())
-        except (FileNotFoundError, canonical_json.Malformed):  # every start writes a new record
+        except FileNotFoundError, canonical_json.Malformed:  # every start writes a new record
             return None
 
     def save(self, endpoints: Endpoints) -> None:

@@ -1,7 +1,5 @@
 """Builds the Ansible inventory of a lab's WinRM endpoints. It says where the password is, but never contains it."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path
@@ -40,7 +38,7 @@ async def of_project(project: str, connection: str) -> Json:
         try:
             address = await compose.docker(*command, "port", compose.WINRM_SERVICE, str(port))
             ports.append((node.name, int(address.rpartition(":")[2])))
-        except (Failure, ValueError):
+        except Failure, ValueError:
             remedy = f"run `docker compose --profile winrm up -d`; its service `winrm` must publish port {port}"
             raise Failure(Exit.NOT_FOUND, f"{node.name} has no WinRM endpoint", remedy) from None
     read = shlex.join(("docker", *command, "exec", "-T", compose.WINRM_SERVICE, "cat", str(files.password_file)))

@@ -4,8 +4,6 @@ In server mode, PowerShell reads and writes one XML packet per line. A Data pack
 WinRM does (MS-PSRP 2.2.4). PowerShell acknowledges each packet, and the next one must wait for that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

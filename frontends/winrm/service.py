@@ -4,8 +4,6 @@ The service is one process beside the nodes, and takes no part in a failover. It
 interval, before it executes a request, and before it sends a reply. A dead or frozen node therefore never replies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -105,7 +103,7 @@ def launch(prepared: PowerShellSession, requested: Mapping[str, str], directory:
     drive = Drive(Path(prepared.environment["HVC_DRIVE"]))
     try:
         folder = drive.to_local(directory, drive.to_windows(prepared.environment["USERPROFILE"]))
-    except (LineRefused, OSError):
+    except LineRefused, OSError:
         raise WsmanFault(
             FaultCode.INVALID_REQUEST, f"The working directory {directory} is not a folder on C:."
         ) from None

@@ -1,7 +1,5 @@
 """What both kinds of remote shell share: their processes, their buffered output, and the limits on both."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

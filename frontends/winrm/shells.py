@@ -1,7 +1,5 @@
 """The open shells of one node, and the six WS-Management actions on them."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Parses WS-Management requests, and builds replies and faults for the remote shell protocol (MS-WSMV 3.1.4)."""
 
-from __future__ import annotations
-
 import base64
 import re
 import uuid

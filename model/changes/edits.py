@@ -1,7 +1,5 @@
 """The edits between two versions of a lab file, and their lines."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from functools import cached_property

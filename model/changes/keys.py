@@ -1,7 +1,5 @@
 """The keys of a lab with their values, in a form that neither the order nor the spelling of its file affects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """What a lab remembers about the disk that each entry of its file stands for (decision 0087)."""
 
-from __future__ import annotations
-
 import ntpath
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The edits that no operation can apply: those that are refused, and those that restart a process of the lab."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

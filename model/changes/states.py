@@ -6,8 +6,6 @@ After an interruption, the next `up` plans again from the stored state. It gives
 file has then, and so it finishes the edit or, if the file was reverted, undoes it.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 import msgspec

@@ -4,8 +4,6 @@ A lab file gives some things a number or a name by their position: the ids of no
 files of unnamed disks. In a lab that exists, these stay as they were, so that reordering the file changes nothing.
 """
 
-from __future__ import annotations
-
 import ntpath
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

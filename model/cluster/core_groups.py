@@ -4,8 +4,6 @@ Cluster Group has the cluster's IP Address, its Network Name, which depends on t
 process and has no disk to fence, so the leader owns it and reports the states of its resources.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.values import Value, replace

@@ -3,8 +3,6 @@
 Sources: Microsoft Learn, New-Cluster, Get-ClusterAvailableDisk and "Configure and manage quorum".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

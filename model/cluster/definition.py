@@ -4,8 +4,6 @@ The hosts, groups, volumes and witness can change later (see `layout`). The defi
 `canonical_json`. It does not include network addresses.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator

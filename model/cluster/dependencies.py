@@ -5,8 +5,6 @@ Invalid input raises only `ExpressionError`. `resources.resource_problems` check
 Source: Microsoft Learn, the cmdlet pages of Get-ClusterResourceDependency and Set-ClusterResourceDependency.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache

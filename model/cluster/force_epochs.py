@@ -5,8 +5,6 @@ epoch. The epoch forms the high bits of a term (above 32 bits) and of a fencing 
 terms or tokens compares epochs first. Epoch 0 means that quorum has never been forced.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from .vocabulary import FencingToken, NodeId

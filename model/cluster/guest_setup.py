@@ -1,7 +1,5 @@
 """What a real VM's guest gets besides the settings that Hyper-V has."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 The messages follow event 21502 and the message ids of Compare-VM. See docs/explanation/hosts-that-differ.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ While a disk is held, it is not moved, restored or removed. A hold lasts until i
 breaks it, or quorum is forced.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, TypeAlias
 
 from model.values import Value

@@ -1,7 +1,5 @@
 """The limits and rules for a host's values. The lab file and the operations on hosts both apply them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ and renaming, and an object that is removed and created again gets a new one.
 The addresses are from the documentation ranges of RFC 5737, and then from that of RFC 2544. Nothing listens on them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ntpath
 import re

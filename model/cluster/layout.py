@@ -7,8 +7,6 @@ The cluster database holds the layout. Everything else gets the current definiti
 - the simulator from `Simulation.definition`.
 """
 
-from __future__ import annotations
-
 from model.values import Value, replace
 
 from .definition import (

@@ -4,8 +4,6 @@ A drive holds a path. While a disk is attached, that path follows from the disk.
 the path, and cannot start until a disk is there again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from .definition import FIRST_DRIVE, Role

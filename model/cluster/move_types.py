@@ -3,8 +3,6 @@
 Source: Microsoft's Failover Clustering blog, "Configuring How VMs Are Moved when a Node is Drained".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

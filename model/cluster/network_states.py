@@ -4,8 +4,6 @@ A route is down if heartbeats are missing in either direction. Source: CLUSTER_N
 CLUSTER_NETWORK_STATE in the Failover Cluster API. That a network stays Up beside a failed interface is our reading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from enum import Enum
 

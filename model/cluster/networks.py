@@ -4,8 +4,6 @@ All hosts are alike. Source of the roles and metrics: Microsoft, "Designating a 
 Volumes Communication" (ff182335).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from functools import lru_cache

@@ -4,8 +4,6 @@ Sources: Microsoft Learn, "Manage Cluster Shared Volumes" and Set-ClusterLog, an
 Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal, TypeAlias
 

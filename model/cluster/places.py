@@ -4,8 +4,6 @@ A fault domain is identified by its path: ("Paris",) is a site, ("Paris", "R1") 
 rack outside every site. It exists while a node is in it, or if an operator has added it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeAlias
 

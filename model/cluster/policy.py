@@ -6,8 +6,6 @@ Sources: the page of each property, such as "RestartAction" or "AutoFailbackType
 reference. `restart_threshold` is 1 as in the sample output of Get-ClusterResource, although its page says 3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, IntEnum
 from typing import Final

@@ -16,8 +16,6 @@ Learn, previous versions), except for these:
 without a Windows name are our own, unless the module that uses them names a source.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """The policy of a real VM, which shuts down by default and whose services the host cannot see."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final
 

@@ -6,8 +6,6 @@ Source: the page of each property, such as "RestartPeriod" or "IsAlivePollInterv
 reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from functools import cache

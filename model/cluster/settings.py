@@ -4,8 +4,6 @@ Only the networks and the preferred site play a part in a failover. Each setting
 with that object.
 """
 
-from __future__ import annotations
-
 from typing import Final, TypeAlias
 
 from model.values import Value, replace

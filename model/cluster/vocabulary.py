@@ -5,8 +5,6 @@ Windows Server are those of clusapi.h, of the enums of the FailoverClusters modu
 "MigrationState" and "NodeDrainStatus" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final, NewType

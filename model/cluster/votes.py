@@ -12,8 +12,6 @@ breaker); Microsoft's Failover Clustering blog, "Site-aware Failover Clusters in
 site). We know of no source for how Windows Server 2012 breaks a tie, so that rule is our assumption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 

@@ -5,15 +5,11 @@ default. Input is untrusted: any other mismatch raises `Malformed`, and nothing 
 A message should be a `Value`, because msgspec ignores the unknown fields of a dataclass.
 """
 
-from __future__ import annotations
-
 import operator
 from functools import cache, reduce
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
-
-T = TypeVar("T")
 
 MAX_ERROR_CHARACTERS: Final = 300
 """An error may quote the input, which can be of any length."""
@@ -29,14 +25,15 @@ def dump(value: object) -> bytes:
     return msgspec.json.encode(value)
 
 
-def load(kind: type[T], data: bytes) -> T:
+def load[T](kind: type[T], data: bytes) -> T:
     """Decode a value of type `kind`. Raises Malformed."""
     return load_tagged((kind,), data)
 
 
-def load_tagged(kinds: tuple[type[T], ...], data: bytes) -> T:
+def load_tagged[T](kinds: tuple[type[T], ...], data: bytes) -> T:
     """Decode a value of one of the `Tagged` classes `kinds`. Raises Malformed."""
-    decoder: msgspec.json.Decoder[T] = _decoder(kinds)
+    classes: tuple[type, ...] = kinds
+    decoder: msgspec.json.Decoder[T] = _decoder(classes)
     try:
         return decoder.decode(data)
     except DECODE_ERRORS as error:

@@ -1,7 +1,5 @@
 """Makes text from logs, files and names safe to show on a terminal."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Formats a number together with its noun."""
 
-from __future__ import annotations
-
 
 def count(number: int, what: str, many: str = "") -> str:
     """Format a count with its noun, such as "1 VM" or "2 VMs". `many` is an irregular plural."""

@@ -1,7 +1,5 @@
 """Describes the fields of a record as protobuf declares them."""
 
-from __future__ import annotations
-
 import typing
 from typing import Any, NamedTuple
 

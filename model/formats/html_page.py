@@ -4,8 +4,6 @@ Every report extends `templates/layout.html`, which includes the one style sheet
 is requested: Jinja2 takes about 50 ms to load.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined

@@ -3,8 +3,6 @@
 The result covers each key's type, range and pattern. It does not cover rules that involve several values.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from .sizes import SIZE

@@ -1,7 +1,5 @@
 """Formats results as JUnit XML, which CI servers display as tests."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,16 +1,13 @@
 """A cluster's layout as compressed JSON, which fits in one gRPC message even for thousands of VMs."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from model.cluster.layout import Layout
 
 from . import canonical_json
 
-_T = TypeVar("_T")
 MAX_BYTES: Final = 64 << 20
 """The limit on a decompressed layout. The largest cluster needs less than a tenth of it."""
 
@@ -25,7 +22,7 @@ def unpack(data: bytes) -> Layout:
     return unpack_as(Layout, data)
 
 
-def unpack_as(kind: type[_T], data: bytes, load: Callable[[type[_T], bytes], _T] = canonical_json.load) -> _T:
+def unpack_as[T](kind: type[T], data: bytes, load: Callable[[type[T], bytes], T] = canonical_json.load) -> T:
     """Parse a packed value. For a stored one, `load` is `upgrades.load`. Raises Malformed."""
     try:
         return load(kind, zlib.decompressobj().decompress(data, MAX_BYTES))

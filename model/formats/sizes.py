@@ -1,7 +1,5 @@
 """Parses sizes that are written as a number and a unit."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 from typing import Final

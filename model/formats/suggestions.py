@@ -1,7 +1,5 @@
 """Helps error messages name the valid alternatives to an unknown name."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Reads the lengths of time that people write on the command line."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The keys of a lab file for cluster properties and VMs."""
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import fields

@@ -1,7 +1,5 @@
 """Reads and writes group policies, affinity rules and group sets in lab and scenario files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from enum import Enum

@@ -3,8 +3,6 @@
 The text must already have been accepted by `tomllib`; syntax is not checked here.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TypeAlias
 

@@ -5,8 +5,6 @@ is read. An invalid value is reported and replaced by its default, so that readi
 problems. Rules that involve several values belong to the module that reads that kind of file.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Collection, Mapping

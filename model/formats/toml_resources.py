@@ -1,7 +1,5 @@
 """Reads and writes the resources of a role in lab and scenario files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ tomli-w quotes the keys and the values. The layout is ours, because tomli-w writ
 an array a line of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import tomli_w

@@ -7,13 +7,11 @@ A new field needs only a default that means the old behaviour. Any other change 
 `tests/upgrade/stored-fields.txt` lists all that is stored, and a test compares it with the code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import operator
 from collections.abc import Callable
 from functools import cache, reduce
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec import inspect
@@ -22,7 +20,6 @@ from model.cluster.vocabulary import INITIAL_ID
 
 from .canonical_json import DECODE_ERRORS, Malformed, malformed
 
-T = TypeVar("T")
 Record: TypeAlias = dict[str, Any]
 Edit: TypeAlias = Callable[[Record, str], None]
 
@@ -148,14 +145,15 @@ STEPS: Final = (
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 
 
-def load(kind: type[T], data: bytes) -> T:
+def load[T](kind: type[T], data: bytes) -> T:
     """Decode a stored value of type `kind`. Raises Malformed, also for an unknown key."""
     return load_tagged((kind,), data)
 
 
-def load_tagged(kinds: tuple[type[T], ...], data: bytes) -> T:
+def load_tagged[T](kinds: tuple[type[T], ...], data: bytes) -> T:
     """Decode a stored value of one of the tagged classes `kinds`. Raises Malformed, also for an unknown key."""
-    decoder: msgspec.json.Decoder[T] = _decoder(kinds)
+    classes: tuple[type, ...] = kinds
+    decoder: msgspec.json.Decoder[T] = _decoder(classes)
     with contextlib.suppress(*DECODE_ERRORS):
         value = decoder.decode(data)
         # Decoding alone proves too little: it fills in missing fields, and a dataclass ignores unknown ones.
@@ -163,7 +161,7 @@ def load_tagged(kinds: tuple[type[T], ...], data: bytes) -> T:
             return value
     try:
         document = msgspec.json.decode(data)
-        _upgrade(_description(kinds), document)
+        _upgrade(_description(classes), document)
         return decoder.decode(msgspec.json.encode(document))
     except (*DECODE_ERRORS, Malformed) as error:
         raise malformed(error) from None
@@ -221,7 +219,7 @@ def _upgrade_record(kind: inspect.StructType | inspect.DataclassType, record: Re
         if step.record == name:
             try:
                 step.edit(record, step.field)
-            except (AttributeError, LookupError, TypeError):
+            except AttributeError, LookupError, TypeError:
                 raise Malformed(f"`{step.field}` of {name} is invalid") from None
     if unknown := sorted(record.keys() - known):
         raise Malformed(f"{name} has the unknown key `{unknown[0]}`")

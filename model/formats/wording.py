@@ -1,7 +1,5 @@
 """How messages and reports word durations, sizes and lists of names."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes YAML that means the same to readers of YAML 1.1 (Ansible) and 1.2 (Docker Compose, yq)."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """States over time. A row is the sequence of states of one object, and a bar is one of those states."""
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Which facts are main events, and the sentence for each."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ which prevail where they differ. The summaries are our own. `FactKind.event_id` 
 `orchestrator/observe/events/routine_events.py` adds the events of normal operation.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -3,8 +3,6 @@
 The reports of several nodes about one change are one event, and so are the failures of an attempt that a node repeats.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Iterable

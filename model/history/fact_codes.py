@@ -1,7 +1,5 @@
 """The reason codes of facts. Programs read these; a fact's `reason` is for people, and may be reworded."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -5,8 +5,6 @@ Programs read a fact's kind, its `code` and its other attributes, never its reas
 The cluster log, the event log, demos, benchmarks and invariant checkers are all derived from facts.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, TypeAlias
 

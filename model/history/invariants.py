@@ -4,8 +4,6 @@ Each function describes the first violations that it finds. The simulator's chec
 and can check more.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

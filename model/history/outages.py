@@ -6,8 +6,6 @@ The cluster's own view is not enough: it reports a VM as Online or Unmonitored l
 inside a VM leaves no fact until the cluster detects it, so that part of an outage counts only if a client reports it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Facts as an observer has them: numbered, with the time of recording, and with their attributes as text."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -116,5 +114,5 @@ def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
                 pid=int(row.get("pid", 0)),
                 about={str(key): str(value) for key, value in dict(row.get("about", {})).items()},
             )
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             continue

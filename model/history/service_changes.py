@@ -5,8 +5,6 @@ not noticed. A client's checks miss only short gaps, but exist only while someon
 an interruption, a client confirms the recovery, and a client that contradicts the logs twice in a row is believed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple

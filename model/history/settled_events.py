@@ -4,8 +4,6 @@ Facts arrive from each node on their own, and an observer learns of a killed pro
 words of an event depend on the order, so facts are held back for SETTLE_US, and then read in the order of their times.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections import deque
 from collections.abc import Iterable

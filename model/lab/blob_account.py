@@ -1,7 +1,5 @@
 """The Azure Blob Storage account of a cloud witness, and its connection string. Keys never appear in errors or logs."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from dataclasses import dataclass, field
@@ -35,7 +33,7 @@ def parse(text: str) -> BlobAccount:
         raise BadAccount("the connection string has no AccountKey")
     try:
         key = base64.b64decode(values["accountkey"], validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise BadAccount("AccountKey is not base64") from None
     suffix = values.get("endpointsuffix", "core.windows.net")
     protocol = values.get("defaultendpointsprotocol", "https")

@@ -1,7 +1,5 @@
 """The CIM classes that a lab has, as Windows Server defines them."""
 
-from __future__ import annotations
-
 import functools
 import tomllib
 from collections.abc import Mapping

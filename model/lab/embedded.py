@@ -1,7 +1,5 @@
 """Reads the `lab` key of a scenario: the path of a lab file, the same contents inline, or the short form."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.formats.toml_reader import Table

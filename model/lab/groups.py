@@ -1,7 +1,5 @@
 """Reads the VMs and roles of a lab file."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from model.cluster.definition import MAX_GUEST_PORTS, MAX_VMS, Role, VirtualDisk, resource_group

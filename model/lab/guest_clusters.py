@@ -5,8 +5,6 @@ and as a node of the guest cluster. This module then checks the names, LUNs, tra
 guest clusters against each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

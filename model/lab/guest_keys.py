@@ -1,7 +1,5 @@
 """Reads and writes the keys of a [[vm]] that choose a real guest's firmware, devices and configuration."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from model.cluster.guest_setup import GuestSetup

@@ -1,7 +1,5 @@
 """Reads what a lab file says about the network of real VMs: fixed ports, floating addresses and the guests' LUNs."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 `lab_file` creates a `Lab`, and `orchestrator.launch.launcher` starts it. `schema` describes the fields.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from dataclasses import dataclass, field

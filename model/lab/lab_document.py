@@ -1,7 +1,5 @@
 """Converts a cluster definition to a `Lab`, and a `Lab` to the contents of a lab file."""
 
-from __future__ import annotations
-
 import ntpath
 from collections.abc import Mapping
 from dataclasses import fields
@@ -60,8 +58,9 @@ def lab_of(definition: ClusterDefinition) -> Lab:
         sizes[disk.lun] = max(sizes.get(disk.lun, MIN_LUN_BYTES), end)
     if definition.witness_lun is not None:
         sizes[definition.witness_lun] = LARGE_LUN_BYTES
+    fields: dict[str, Any] = {**_shared_fields(definition, Lab), **_hosts_and_sites(definition), **_share(definition)}
     return Lab(
-        **_shared_fields(definition, Lab) | _hosts_and_sites(definition) | _share(definition),
+        **fields,
         luns=tuple(LabLun(lun, size) for lun, size in sorted(sizes.items())),
         vms=tuple(_lab_vm(group) for group in definition.groups if not group.resources),
         roles=tuple(group for group in definition.groups if group.resources),
@@ -91,8 +90,9 @@ def _share(definition: ClusterDefinition) -> dict[str, str]:
 
 
 def _lab_node(node: NodeDefinition) -> LabNode:
-    installed = {"memory_mb": node.installed_memory_mb}
-    return LabNode(**_shared_fields(node, LabNode) | installed)
+    fields = _shared_fields(node, LabNode)
+    fields["memory_mb"] = node.installed_memory_mb
+    return LabNode(**fields)
 
 
 def _lab_vm(group: Role) -> LabVm:

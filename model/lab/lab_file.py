@@ -3,8 +3,6 @@
 `schema` defines the keys. This module and its neighbours check the rules that involve several values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path

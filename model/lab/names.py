@@ -4,8 +4,6 @@ An assessment and the simulator use a real cluster's names as they are. Processe
 URLs and certificates.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """Reads and writes the `[[cluster_network]]` and `[[adapter]]` tables of a lab file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 
@@ -120,7 +118,7 @@ def with_address_networks(top: Table, lab: Lab) -> Lab:
     placed = partial(on_its_network, networks=lab.cluster_networks, declared=lab.cluster_networks)
     roles = []
     for table, role in zip(top.tables("group"), lab.roles, strict=True):
-        resources = map(placed, table.tables("resource"), role.resources)
+        resources = map(placed, table.tables("resource"), role.resources, strict=False)
         roles.append(replace(role, resources=tuple(resources)))
     return replace(lab, roles=tuple(roles))
 

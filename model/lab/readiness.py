@@ -4,8 +4,6 @@ The kinds are those of Kubernetes' readiness probes. Unlike there, a TCP probe n
 a connection even if the guest is dead.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 Only `hvc assess` acts on them. A command that runs or simulates the lab reports them with `not_emulated`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.cluster.identity import server_at

@@ -3,8 +3,6 @@
 `embedded` reads the lab, and `model.scenario.read_steps` reads the steps.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 The validator, the JSON Schema and the generated reference all read this schema.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final

@@ -3,8 +3,6 @@
 This module checks only what it needs for the expansion. The result is validated like any other lab file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Reads the keys of a lab file that refer to sites: those of the witness, the array and the volumes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

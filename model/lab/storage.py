@@ -1,7 +1,5 @@
 """Reads the storage of a lab file: LUNs, volumes, transports and the iSCSI portal."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final

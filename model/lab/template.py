@@ -1,7 +1,5 @@
 """The lab files that `hvc new lab` writes: a commented starter lab, or a lab of a given size."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the virtual disks of a lab file's VMs, and gives them consecutive extents on their volumes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Nothing in it affects the cluster. `frontends/api/windows/host/` adds its entrie
 entries and the changes that scripts make have the same format, and `read_windows` validates them too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Reads the [witness] table of a lab file: a disk, file share or cloud witness."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Formats a scenario as a TOML file that `scenario_file` can read back. The lab is written inline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """The speed of a host's live migrations, as its adapters and the limits of its networks allow it."""
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition
 from model.cluster.networks import Adapter, ClusterNetwork
 from model.cluster.vocabulary import US_PER_S

@@ -4,8 +4,6 @@ Such a link takes the first of its networks to which the node is connected, and 
 one, it is cut. The nodes, the simulator and the assessment all add these faults to the injected ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A datagram, such as a heartbeat, can be lost. A message of a stream, such as a S
 send it (RFC 6298, section 5), so its loss becomes a delay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from math import ceil

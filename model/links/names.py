@@ -1,7 +1,5 @@
 """Reads and writes the names of links, such as `bus:A`, `route:HyperV-2` and `array`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

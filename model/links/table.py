@@ -1,7 +1,5 @@
 """The table of a lab's link faults, and the queues of the links that it impairs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
 from functools import cache

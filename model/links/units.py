@@ -1,7 +1,5 @@
 """Reads and writes the amounts of an impairment, such as "200ms", "5%" and "10Mbit". Empty text is read as 0."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Operations on the checkpoints of a VM. The cluster stores them (decision 0059)."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypeAlias
 
 from model.storage.checkpoints import MAX_CHECKPOINT_NAME

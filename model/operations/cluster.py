@@ -1,7 +1,5 @@
 """Operations on the whole cluster: its creation and removal, its properties and its witness."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from ipaddress import IPv4Address

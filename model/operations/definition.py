@@ -7,8 +7,6 @@ A field is `Annotated` with its description, and optionally with a `Ref`, a `Cli
 The docstring is the operation's public description. Its `Raises:` section lists names of `model.errors.Exit`.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re
@@ -293,7 +291,7 @@ def usage(text: str, remedy: str = "") -> Failure:
 def _is_json(value: object) -> bool:
     try:
         return not _SURROGATE.search(json.dumps(value, ensure_ascii=False))
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Operations on sites, racks and chassis, which mirror the cmdlets for fault domains."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from .definition import Cli, Operation, Ref, Spec, usage

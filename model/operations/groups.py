@@ -1,7 +1,5 @@
 """Operations that move, start, stop and configure groups and their resources."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal, TypeAlias
 

@@ -1,7 +1,5 @@
 """Operations on a host's virtual switches."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from .definition import Cli, NodeName, Operation, Ref, Spec

@@ -1,7 +1,5 @@
 """What the lab finds out on the array before it sends an operation, because only the array knows its LUNs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 

@@ -1,7 +1,5 @@
 """Operations that pause, stop, add and evict nodes, and change their votes, places and hardware."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypeAlias
 
 from model.cluster.definition import COMPUTER_NAME, COMPUTER_NAME_RULE

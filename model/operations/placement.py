@@ -1,7 +1,5 @@
 """Operations on affinity rules and group sets, which decide where and in which order groups start."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypeAlias
 
 from model.cluster.policy import AffinityRule

@@ -3,8 +3,6 @@
 `hvc`, a scenario in either world, a campaign and the plan of an edit all call `prepare`. Each brings its `LunProvider`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 

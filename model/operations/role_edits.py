@@ -3,8 +3,6 @@
 An edit is made on the resources' [[group.resource]] tables, which the reader of the lab file then checks.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import shlex
 from collections.abc import Mapping

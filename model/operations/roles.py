@@ -3,8 +3,6 @@
 `role_edits` turns them into resources, with the checks of the lab file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import AddressValueError, IPv4Address
 from typing import Annotated, Any, TypeAlias

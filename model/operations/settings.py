@@ -1,7 +1,5 @@
 """Operations on the settings of a cluster: descriptions, networks and stored parameters."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from model.cluster.networks import MAX_METRIC, MAX_NETWORKS, RoleName

@@ -4,8 +4,6 @@ Only the array knows its LUNs. The lab therefore creates a missing LUN and reads
 `luns` (decisions 0035 and 0036).
 """
 
-from __future__ import annotations
-
 import ntpath
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Operations on a virtual disk, which they name by its path. `AddDevice`, `SetVm` and `RemoveDevice` attach one."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypeAlias
 
 from model.cluster.identity import UNC_PATH

@@ -1,7 +1,5 @@
 """Operations on a VM itself, with or without a cluster role: its power state, settings and devices, and that role."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal, TypeAlias
 

@@ -1,7 +1,5 @@
 """Operations on a Cluster Shared Volume as a cluster resource (decision 0051)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from .definition import Cli, Operation, Spec, VolumeName

@@ -1,7 +1,5 @@
 """What a step of a scenario or of a campaign does: it injects a fault, or submits an operation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """What a run on real processes must show besides intact data. In a scenario, this is the table `[verdict]`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.properties import LIMITS

@@ -10,8 +10,6 @@ A fault domain is written as `site:London` or `rack:R1`. If several sites have a
 - Clients and VM networks are not in any site, so a cut does not affect them.
 """
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.errors import Exit, Failure
 from model.values import Value

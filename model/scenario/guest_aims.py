@@ -1,7 +1,5 @@
 """Which VMs a fault of several guests aims at."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

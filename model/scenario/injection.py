@@ -1,7 +1,5 @@
 """Rules that make scenarios behave alike in the simulator and on real processes. Both fault injectors use them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple

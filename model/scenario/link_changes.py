@@ -1,7 +1,5 @@
 """How a fault changes the table of link faults. Its targets are names, not roles."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from model.cluster.definition import ClusterDefinition

@@ -1,7 +1,5 @@
 """The guest cluster of a scenario. Its nodes are also VMs in the host cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final

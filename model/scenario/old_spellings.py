@@ -1,7 +1,5 @@
 """The spellings of earlier versions: those that still work, and those for which only a remedy is left."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Reads the steps of a scenario file: faults, operations, their timing, and expectations."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

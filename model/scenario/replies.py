@@ -4,8 +4,6 @@ A step does not wait for its reply, so that a later fault can interrupt the requ
 arrives, and the scenario ends only when every request has one. If a request is repeated, its last reply counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeAlias

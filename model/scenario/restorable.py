@@ -1,7 +1,5 @@
 """Refuses a scenario that could leave a VM of a running lab damaged, with no checkpoint to restore."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

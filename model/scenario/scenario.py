@@ -3,8 +3,6 @@
 Durations are in seconds at time_scale 1.0; the runner scales them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The words with which a fault names its target. They are the same in a command, a step and the API."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

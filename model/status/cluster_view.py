@@ -4,8 +4,6 @@ Nodes can disagree, so cluster-wide state comes from the most authoritative view
 by quorum, then by term, then by whether the node is the leader, and then by commit index.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """All that operators have decided about a cluster, as its leader knows it. Backups and edits of a lab file use it."""
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.values import Value

@@ -24,8 +24,6 @@ and the VMs that await registration, which `redundancy.warnings` and `model.stat
 Bare hosts are healthy if they could form a cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

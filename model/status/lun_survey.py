@@ -1,7 +1,5 @@
 """Finds out what a LUN holds, before anything is written to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 

@@ -3,8 +3,6 @@
 Only a loss makes a lab degraded. Everything here comes from the nodes' views, so the cause of a fault does not matter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

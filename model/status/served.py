@@ -5,8 +5,6 @@ it. A back end only sends it and collects the errors: `orchestrator.observe.clie
 `sim.world.vm.Clients` in the simulator. Health, waits, scenarios, the API and the metrics all ask `why_unserved`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The VMs that a LUN's catalog has, but the cluster does not. They leave a lab healthy, so every verdict names them."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 

@@ -5,8 +5,6 @@ The core builds these values, and observers get the same values back from `runti
 cluster that has no problem.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from model.cluster.core_groups import WITNESS, CoreGroups

@@ -4,8 +4,6 @@ A shared volume and a disk's own LUN have the same catalog. It names places; the
 and decides whether the disk is there or has moved. The bytes are in `catalog_format`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

@@ -7,13 +7,11 @@ One half holds the catalog as compressed JSON. A writer fills the other half, an
 the label, which has the catalog's checksum. So a torn write leaves the last committed catalog.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 import zlib
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, HEADER_BLOCKS, OWN_LUN_ANCHOR, LunId
 from model.formats import upgrades
@@ -23,8 +21,6 @@ from model.values import Value, replace
 
 from .catalog import Catalog, CatalogError, ListedDisk, after_moves, check_catalog, check_disks, damaged
 from .disk_format import sealed
-
-T = TypeVar("T")
 
 VOLUME_FORMAT: Final = 1
 """The version of the binary layout of the label, the catalog and the anchors. `upgrades` reads the catalog's JSON."""
@@ -117,7 +113,7 @@ def pack(value: Value) -> bytes:
     return zlib.compress(dump(value))
 
 
-def unpack(kind: type[T], packed: bytes) -> T:
+def unpack[T](kind: type[T], packed: bytes) -> T:
     """Return the value that `pack` was given. Raises CatalogError."""
     try:
         return upgrades.load(kind, zlib.decompressobj().decompress(packed, MAX_JSON_BYTES))

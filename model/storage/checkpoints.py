@@ -3,8 +3,6 @@
 A checkpoint has the VM's settings, and pins one layer of each of its disks. It has no memory, so a restored VM boots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Final
 

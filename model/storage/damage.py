@@ -3,8 +3,6 @@
 Every journal record carries the damage flags. For faults that a restart repairs, see `node/core/vm/health.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntFlag
 from typing import Final

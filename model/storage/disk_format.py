@@ -7,8 +7,6 @@ A slot holds a `LayerTree` and its checksum. A commit overwrites the slot that d
 write leaves that tree intact. A tree whose base is elsewhere forwards to that anchor.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Sources: Microsoft, Virtual Hard Disk Image Format Specification 1.0, and [MS-VHDX].
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES

@@ -7,8 +7,6 @@ Two instances of a guest node can exist at once: the current one, and a stale co
 Each instance therefore gets its own ISIDs. Otherwise the stale copy could write under its successor's registration.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from typing import Final

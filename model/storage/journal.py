@@ -13,8 +13,6 @@ record n; MAX_GROUP or more blocks past the end, it never does. An exponential s
 record that is followed by a missing one, and the chunk before that point contains the end.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Sequence

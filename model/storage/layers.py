@@ -10,8 +10,6 @@ The header of the base is the disk's anchor, which stores the `LayerTree` (see `
 The database has the tree that an owner last reported, so it may be older.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, OWN_LUN_OVERHEAD, LunId

@@ -1,7 +1,5 @@
 """Where a virtual disk is stored, and the state of an order that changes it."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -4,8 +4,6 @@ The leader allocates and orders; the owner commits on the disks and reports. A V
 layer is added, merged or moved without one.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -3,8 +3,6 @@
 The array's core (`san/core`) executes them. `runtime/rpc/scsi_codec.py` and `san/scsi` encode them.
 """
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum
 from typing import ClassVar, Final, TypeAlias
 

@@ -4,8 +4,6 @@ A new id depends only on the old lab and the old id. The disks and checkpoints o
 still belong together, and an interrupted attempt can be repeated.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -4,8 +4,6 @@ All sizes are in 512-byte blocks. A fixed disk takes its whole size from the sta
 takes what its VM has written. A checkpoint freezes the disk, so later writes take new space even if the disk is fixed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from itertools import chain
 from typing import Final

@@ -3,8 +3,6 @@
 Source: Microsoft, Virtual Hard Disk Image Format Specification 1.0.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Final

@@ -1,7 +1,5 @@
 """When a Cluster Shared Volume is out of service, and what an operator does about it."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

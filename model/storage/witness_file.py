@@ -4,8 +4,6 @@ The witness file is versioned, and a write succeeds only if the version has not 
 can serve as a lock. Blob services do this with conditional requests (RFC 9110, If-Match and If-None-Match).
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, TypeAlias
 

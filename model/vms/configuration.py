@@ -3,8 +3,6 @@
 It has the name and the place of Hyper-V's .vmcx file, whose format is not published, but it is JSON.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal
 
 import msgspec

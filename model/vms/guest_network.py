@@ -1,7 +1,5 @@
 """The addresses and names on a network of real VMs. Every network is a separate segment with this same subnet."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final

@@ -3,8 +3,6 @@
 `network` is among them, although the switch has a Windows name: an empty SwitchName only disconnects the adapter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

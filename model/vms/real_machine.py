@@ -1,7 +1,5 @@
 """The hardware that QEMU gives a real VM."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Refuses the settings that would not reach a real VM's guest. For other VMs, such settings are only stored."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

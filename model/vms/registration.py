@@ -1,7 +1,5 @@
 """Finds and checks the configuration of an unregistered VM. It comes from a LUN, so it is untrusted."""
 
-from __future__ import annotations
-
 import ntpath
 import re
 from typing import Final

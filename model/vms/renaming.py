@@ -1,7 +1,5 @@
 """What follows from a VM's name, and what becomes of it under another one."""
 
-from __future__ import annotations
-
 import ntpath
 
 from model.cluster.definition import ClusterDefinition, Role

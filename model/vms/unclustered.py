@@ -5,8 +5,6 @@ Such a VM is a group whose only possible owner is its host, so every rule of pla
 Sources: Microsoft Learn, Add-ClusterVirtualMachineRole, and Set-VM (AutomaticStartAction, AutomaticStopAction).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 For the settings and the sources, see `vm_settings`.
 """
 
-from __future__ import annotations
-
 import ntpath
 from collections.abc import Iterator, Mapping
 from itertools import count, product

@@ -11,8 +11,6 @@ Sources: Microsoft Learn, the reference of Set-VM, Set-VMMemory, Set-VMProcessor
 Set-VMHardDiskDrive, Set-VMNetworkAdapter and Set-VMNetworkAdapterVlan; "Plan for Hyper-V scalability".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 from typing import Any, Final

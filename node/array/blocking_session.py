@@ -3,8 +3,6 @@
 Only one thread may use a session at a time. A broken session does not reconnect; its commands return UNKNOWN.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -12,8 +12,6 @@ A node without an iSCSI path reaches the array's portal through `portal_tunnel`.
 A session has the node's access to the array, so only programs of the lab's owner or of root may log in.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -21,7 +19,7 @@ import socket
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from model.cluster.vocabulary import US_PER_S, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.storage.isid import path_of
@@ -44,7 +42,6 @@ from .path import PathDirection, PathLogin
 from .portal_tunnel import PortalTunnel
 
 PROGRAM = PathName("program")
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +84,7 @@ def _unregister(claim: OwnedDisk) -> Steps[ScsiResults]:
     return register_on_path(PROGRAM, claim.lun, 0, old=claim.key.encode())
 
 
-def _run_steps(steps: Steps[T], session: DiskSession) -> T:
+def _run_steps[T](steps: Steps[T], session: DiskSession) -> T:
     """Run one of the core's SCSI procedures on a blocking session."""
     results: ScsiResults = ()
     try:
@@ -215,7 +212,7 @@ class _Export:
                 writer.write(refusal(FORBIDDEN))
                 return
             await self._proxy(login, uplink, reader, writer)
-        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+        except OSError, TimeoutError, asyncio.IncompleteReadError:
             pass  # either side disconnected
         finally:
             writer.close()

@@ -3,8 +3,6 @@
 See `path` for the guarantees that all paths give.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable
@@ -67,7 +65,7 @@ class GrpcPath(Path):
             try:
                 async with asyncio.timeout(login_s):
                     call = await self._log_in(channel)
-            except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            except TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError:
                 return False
             if call is None:
                 return False

@@ -3,8 +3,6 @@
 See `path` for the guarantees that all paths give.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Commands submitted together are sent together. Results are delivered directly fr
 in between. See `path` for the guarantees that all paths give.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
@@ -43,7 +41,7 @@ class IscsiPath(Path):
             try:
                 async with asyncio.timeout(login_s):
                     await self._log_in(stream)
-            except (TimeoutError, OSError):
+            except TimeoutError, OSError:
                 return False
             stream.check()
             self._log_refusal(

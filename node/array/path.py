@@ -8,8 +8,6 @@ A slow array differs from a silent one in that it answers pings. A command waits
 answered, and otherwise for the link down time. A login also includes a ping (decision 0050).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from abc import ABC, abstractmethod

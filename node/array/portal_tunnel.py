@@ -4,8 +4,6 @@ The services of roles reach their disks with iSCSI (see `disk_export`). Through 
 and with the encryption of a secure lab. Only programs of the lab's owner or of root may connect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -8,8 +8,6 @@ the peer's name and this node's relay port (`relay_over_iscsi`). Commands that a
 no response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -47,7 +45,7 @@ async def relay_over_iscsi(
     requests: AsyncIterator[san_pb2.PathRequest],
     config: PathLogin,
     loses: Callable[[PathDirection], bool],
-) -> AsyncGenerator[san_pb2.PathResponse, None]:
+) -> AsyncGenerator[san_pb2.PathResponse]:
     """Relay one stream over iSCSI, yielding the login response and then the command results.
 
     `loses` returns True if a cut drops messages in the given direction.
@@ -202,7 +200,7 @@ class Relay(san_pb2_grpc.SanServicer):
             if task is None or task.cancelling():
                 raise  # the peer disconnected
             await context.abort(grpc.StatusCode.UNAVAILABLE, "this node lost its path to the array")
-        except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError:
             await context.abort(grpc.StatusCode.UNAVAILABLE, "the array is not responding to this node either")
         finally:
             if pump is not None:
@@ -221,7 +219,7 @@ class Relay(san_pb2_grpc.SanServicer):
                     break
                 if not route.drops(PathDirection.OUT):
                     await call.write(request)
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             pass  # the array closed the stream; the response reader also sees that
         finally:
             call.cancel()

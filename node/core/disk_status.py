@@ -1,7 +1,5 @@
 """Builds the parts of a node's `View` that describe virtual disks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -8,8 +8,6 @@
 A refusal has the code of NO_LEADER, because no log has decided the request, and it may be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field

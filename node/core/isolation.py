@@ -6,8 +6,6 @@ Each VM is turned off when its resiliency period ends. Reservations protect the 
 Source: Microsoft's Failover Clustering blog, "Virtual Machine Compute Resiliency in Windows Server 2016".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.properties import resiliency_us

@@ -4,8 +4,6 @@ A graceful exit waits until the node's groups have moved and its vote is no long
 quorum is lost or the cluster has removed the node. Once `ended` is set, the core ignores all events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.force_epochs import epoch_of, format_epoch

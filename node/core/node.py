@@ -4,8 +4,6 @@ Each event is dispatched to a component, which makes the decisions. `NodeCore` t
 and replicates until nothing changes, and finally leaves the cluster if it has to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates the components of the cluster service in dependency order and connects them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, WitnessResource, initiator_name

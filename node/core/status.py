@@ -1,7 +1,5 @@
 """Builds this node's heartbeat and its `View` from the state of its components."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 A malformed response never raises an exception. It becomes UNKNOWN, because the command may have been executed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final

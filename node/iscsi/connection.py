@@ -5,8 +5,6 @@ socket once `closing` holds a reason. Results go to `on_result`. Each session ha
 level 0, so a protocol error ends the session and leaves the outcome of outstanding commands unknown.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable

@@ -4,8 +4,6 @@ This module does no I/O. Send `InitiatorLogin.first`, then pass each response to
 result, until `done` or `failed` is set. The login fails if the target selects a value that was not offered.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Rewrites or refuses the first login request of a program that reaches the array through the node."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 These messages are for observers and the virtual switch; nodes never act on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hvcluster.v1 import heartbeat_pb2

@@ -8,8 +8,6 @@ Incoming messages go to a custom aiomqtt `queue_type` whose `put_nowait` deliver
 much as iterating over `MqttClient.messages`, which creates two tasks per message.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -450,10 +448,7 @@ async def _wait_for_disconnect(client: aiomqtt.Client) -> None:
 
 
 def _raise_if_cancelled() -> None:
-    """Re-raise a swallowed cancellation.
-
-    Before Python 3.12, `asyncio.wait_for` (used by aiomqtt) loses a cancellation that coincides with the result.
-    """
+    """Re-raise a cancellation that was swallowed, so that the loop of reconnections ends."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError

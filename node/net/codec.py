@@ -4,8 +4,6 @@ An envelope names the sender, its identity and the receiver. Received bytes are 
 `Rejected`, counted, and otherwise ignored. Everything that reaches the core is within the limits defined here.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import zlib
 from collections.abc import Container, Iterable, Iterator, Sequence, Sized
@@ -120,7 +118,7 @@ def read_address(payload: bytes, membership: KnownNodes) -> tuple[NodeId, str]:
     try:
         proto = heartbeat_pb2.NetworkAddress.FromString(payload)
         host = str(ipaddress.ip_address(proto.host))
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise Rejected(IgnoreReason.MALFORMED, "not a NetworkAddress message with an IP address") from None
     check_origin(proto.cluster_id, proto.node, membership)
     return NodeId(proto.node), host

@@ -1,7 +1,5 @@
 """The addresses of a node's peers, which follow its configuration file (decision 0079)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

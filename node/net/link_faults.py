@@ -5,8 +5,6 @@ lab's table, so the sender of a message to a peer applies the faults of both end
 two guests the receiver does, because only the broker or the switch knows where it goes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

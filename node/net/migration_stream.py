@@ -5,8 +5,6 @@ matters. Each stream serves one SendMemory effect and ends with a response, a st
 cancellation by the core. A slow link only makes it slow.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator

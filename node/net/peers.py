@@ -6,8 +6,6 @@ it waits longer than the call timeout. Replies are separate messages. Messages q
 the next one, because a call costs about 0.35 ms of CPU and concurrent calls are no faster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

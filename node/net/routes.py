@@ -1,7 +1,5 @@
 """The networks on which this node calls its peers, and the peers' addresses on them."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The VmConsole gRPC service, with the serial consoles, the guest agents and the power buttons of real VMs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The VmNetwork gRPC service, which connects the network adapters of real VMs to the virtual switch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Container, Sequence
 from typing import Final, TypeAlias

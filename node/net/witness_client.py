@@ -3,8 +3,6 @@
 The outcome is UNKNOWN whenever the request may have been executed, including when only the reply was lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
@@ -164,7 +162,7 @@ class WitnessClients:
         try:
             host, _, port = (self._servers / witness.server).read_text(encoding="utf-8").rpartition(":")
             return host, int(port)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     async def close(self) -> None:
@@ -238,7 +236,7 @@ class DirectoryBackend:
             return witness_file.execute(self._directory, self._cluster_id, request, deadline_s)
         except witness_file.NotAWitness:
             return ShareReply(ShareOutcome.CHANGED, b"?", "?")
-        except (OSError, witness_file.Busy):
+        except OSError, witness_file.Busy:
             return NO_REPLY
 
     async def close(self) -> None:
@@ -267,7 +265,7 @@ class BlobBackend:
                         return await self._get()
                     case WriteFile(data, expected):
                         return await self._put(data, expected)
-        except (TimeoutError, ClientError, OSError, ValueError):
+        except TimeoutError, ClientError, OSError, ValueError:
             return NO_REPLY
 
     def _send(

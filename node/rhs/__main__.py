@@ -4,8 +4,6 @@ Reads calls from standard input and writes replies to standard output. When the 
 every process that its resources started.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -7,8 +7,6 @@ reply, unless its entry point never returns, which the node detects with Deadloc
 online, so that the monitor starts quickly.
 """
 
-from __future__ import annotations
-
 import queue
 import sys
 import threading

@@ -4,8 +4,6 @@ All calls are blocking. A command is retried for up to DISK_TIMEOUT_S until the 
 the disk, calls fail immediately and permanently.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -4,8 +4,6 @@ There is one monitor at a time. Killing it also kills everything that its resour
 The monitor's exit is reported exactly once. The next call starts a new monitor.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 Each call gets one reply. Replies may arrive in any order.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.resources import EntryPoint

@@ -3,8 +3,6 @@
 Each address is reported with the fencing token under which the service came online.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TypeAlias

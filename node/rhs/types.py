@@ -4,8 +4,6 @@
 raising an exception with a message for the administrator.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

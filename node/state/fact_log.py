@@ -4,8 +4,6 @@ The file is append-only. Sequence numbers continue from its last line, so an obs
 without missing any retained fact.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -172,7 +170,7 @@ def last_sequence(path: Path) -> int:
     for text in reversed(_tail(path, _TAIL_BYTES).splitlines()):
         try:
             return int(json.loads(text)["sequence"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             continue
     return 0
 

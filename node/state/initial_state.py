@@ -4,8 +4,6 @@ A marker file outside the disk is written durably before the first state. A node
 mistakes itself for a new node, and never votes again after forgetting its earlier votes.
 """
 
-from __future__ import annotations
-
 import enum
 import secrets
 import time

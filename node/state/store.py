@@ -5,8 +5,6 @@ file is rejected, never repaired. A file of an earlier format gets the present o
 changes nothing. `node/core` defines what the state means.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -8,8 +8,6 @@ the frame before it. The first frame has the whole state. A torn frame was never
 log is replaced by a new one outside it, which the write of sector 0 commits, so the space in use stays bounded.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -4,8 +4,6 @@ The guest core decides when an infected VM attacks. Infections travel over the C
 that service are immune.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The reads and writes that a VM's shell has passed to its core."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Forwards HTTP requests from a migrated VM's old host to its new one."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 
@@ -57,7 +55,7 @@ class Forwarder:
         try:
             async with self._session.request(method, f"http://{address}{path}", data=body or None) as reply:
                 return _closing_response(reply.status, await reply.read())
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             reason = b'{"error": "unknown", "reason": "the new host of the VM did not respond"}'
             return _closing_response(503, reason)
 

@@ -4,8 +4,6 @@ Every `start` leads to exactly one `on_stopped`, preceded by one `on_started` if
 called from inside any method, so they must only queue an event. Call all methods on the event loop's thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -21,8 +21,6 @@ only requests that it never started, forwards each once, and returns the respons
 connection, so that the client reconnects through the VM's own address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -3,8 +3,6 @@
 Callbacks run in the middle of other work, so they must only queue an event for the node.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Container, Coroutine
 from dataclasses import dataclass

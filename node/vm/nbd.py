@@ -7,8 +7,6 @@ A write is durable when it is acknowledged. The export therefore offers neither 
 Requests are started from the receive callback, without a task in between (decision 0061).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -15,8 +15,6 @@ A guest node survives a live migration because it runs under a `worker` process,
 new one if it no longer exists.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

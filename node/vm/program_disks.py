@@ -10,8 +10,6 @@ If the VM stops or migrates, a request loses its connection. It is not forwarded
 overwrite what the program has written since. The program sends it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 
@@ -52,14 +50,14 @@ class ProgramDisks:
         try:
             lba = int(request.query["lba"])
             size = (request.content_length or 0) if writes else int(request.query["blocks"]) * BLOCK_BYTES
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return error_response(400, "query", "give lba, and blocks for a read, as integers")
         blocks, rest = divmod(size, BLOCK_BYTES)
         if rest or not 0 < size <= MAX_REQUEST_BYTES or not 0 <= lba <= len(sectors) - blocks:
             return error_response(400, "size", f"transfer up to 1 MiB of the disk's {len(sectors)} whole sectors")
         try:
             data = await asyncio.wait_for(request.content.readexactly(size), BODY_TIMEOUT_S) if writes else b""
-        except (TimeoutError, asyncio.IncompleteReadError, ConnectionError):
+        except TimeoutError, asyncio.IncompleteReadError, ConnectionError:
             return _disconnect(request)  # the program may have been frozen while it was sending
         while not self._unpaused.is_set():
             await self._unpaused.wait()

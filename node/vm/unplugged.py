@@ -1,7 +1,5 @@
 """The VMs that clients cannot reach, because a cable is unplugged or the VM's adapter is disconnected."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.definition import ClusterDefinition

@@ -4,8 +4,6 @@ Executes the guest core's effects in order. The program freezes and stops with t
 once both the guest and the program are ready, and clients are sent to the program's port if it has one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -16,8 +16,6 @@ The program runs only while its host runs, its VM is not paused, and no fault ha
 An abstract socket has no permissions, so the worker and the next host each check the other's user.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

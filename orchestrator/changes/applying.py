@@ -5,8 +5,6 @@ keys, so that the next `hvc up` finishes an interrupted edit, even if the file h
 is finished only when another plan for it finds nothing to do.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

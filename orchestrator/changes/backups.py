@@ -4,8 +4,6 @@ A backup has the whole configuration, so a new setting needs no change here. The
 are never restored.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable
@@ -145,7 +143,7 @@ def load(path: Path) -> Backup | FlatBackup:
 def _form(data: bytes) -> int:
     try:
         return int(json.loads(data)["form"])
-    except (ValueError, OverflowError, RecursionError, KeyError, TypeError):
+    except ValueError, OverflowError, RecursionError, KeyError, TypeError:
         return FORM  # decoding says what is wrong
 
 

@@ -4,11 +4,9 @@ As with `kubectl apply`, a key gets the file's value only if the edit has touche
 operators have left it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from model import operations as op
 from model.changes.edits import TouchedKeys
@@ -29,8 +27,6 @@ from model.values import field_names, replace
 
 from .settings import HOST_KEYS, table_of
 
-_Record = TypeVar("_Record")
-_Named = TypeVar("_Named", AffinityRule, GroupSet, ResourceDefinition)
 _KEYS_OF_FIELDS: Final = {
     "failback_window_start": "failback_window",
     "failback_window_end": "failback_window",
@@ -101,7 +97,7 @@ class ClusterEdit:
         groups = {(table_of(group), group.name): group for group in self.lab.groups}
         groups |= {("vm", vm.name): _with_guest(vm.role, vm.ports, vm.setup) for vm in self.lab.real_vms}
         groups |= {("vm", name): vm for name, vm in self.recreated.items()}
-        networks = tuple(map(self._network, cluster.cluster_networks, self.lab.cluster_networks))
+        networks = tuple(map(self._network, cluster.cluster_networks, self.lab.cluster_networks, strict=False))
         cluster = replace(
             self._merged(cluster, self.lab, ("cluster",), ("preferred_site",)),
             properties=self._merged(cluster.properties, self.lab.properties, ("properties",), CHANGEABLE),
@@ -117,12 +113,14 @@ class ClusterEdit:
         is_touched = any(self.covers("witness", key) for key in ("kind", "lun", "path"))
         return self._with_witness(wanted) if is_touched else wanted
 
-    def _merged(self, present: _Record, declared: object, table: tuple[str, ...], fields: Iterable[str]) -> _Record:
+    def _merged[Record](
+        self, present: Record, declared: object, table: tuple[str, ...], fields: Iterable[str]
+    ) -> Record:
         """Return `present` with the declared values of the fields whose keys were touched."""
         touched = [name for name in fields if self.covers(*table, _KEYS_OF_FIELDS.get(name, name))]
         return replace(present, **{name: getattr(declared, name) for name in touched})  # type: ignore[type-var]
 
-    def _all_fields(self, present: _Record, declared: _Record, table: LabKey) -> _Record:
+    def _all_fields[Record](self, present: Record, declared: Record, table: LabKey) -> Record:
         return self._merged(present, declared, table, field_names(type(present)))
 
     def _host(self, present: NodeDefinition, declared: NodeDefinition | None) -> NodeDefinition:
@@ -159,13 +157,13 @@ class ClusterEdit:
             vm = replace(vm, setup=self._merged(vm.setup, declared.vm.setup, table, _SETUP_FIELDS))
         return replace(group, vm=vm)
 
-    def _tables(
+    def _tables[Named: (AffinityRule, GroupSet, ResourceDefinition)](
         self,
-        present: tuple[_Named, ...],
-        declared: tuple[_Named, ...],
+        present: tuple[Named, ...],
+        declared: tuple[Named, ...],
         array: LabKey,
-        merge: Callable[[_Named, _Named, LabKey], _Named],
-    ) -> tuple[_Named, ...]:
+        merge: Callable[[Named, Named, LabKey], Named],
+    ) -> tuple[Named, ...]:
         """Merge rules, sets or resources. One that an operator has removed comes back only if it was touched."""
         merged = {item.name: item for item in present}
         for name in self.removed(*array, declared=[item.name for item in declared]):

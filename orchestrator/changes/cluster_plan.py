@@ -1,7 +1,5 @@
 """The plan for the edit of one cluster: its phases in order, and what must be started at the end."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence

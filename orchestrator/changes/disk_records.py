@@ -1,7 +1,5 @@
 """The `RememberedDisk`s of one cluster while an edit is planned. At most one disk stands for an entry."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 

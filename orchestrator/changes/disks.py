@@ -3,8 +3,6 @@
 A disk that leaves the lab file is detached, and its entry gets it back. Only `erasures` decides to delete one.
 """
 
-from __future__ import annotations
-
 import ntpath
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain, count

@@ -1,7 +1,5 @@
 """Decides which disks an edit erases. Each needs the user's consent, and a refusal lists all that lack it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The phases that add, remove and move VMs and roles."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

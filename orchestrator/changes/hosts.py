@@ -1,7 +1,5 @@
 """The phases that add and remove hosts and their virtual switches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model import operations as op

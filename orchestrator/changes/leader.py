@@ -1,7 +1,5 @@
 """A rehearsal on the leader of a running cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

@@ -3,8 +3,6 @@
 The differences are only reported, because they may just as well be what operators have done to recover.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final
 

@@ -10,8 +10,6 @@
 `questions` decides about the entries that are left.
 """
 
-from __future__ import annotations
-
 import ntpath
 import shlex
 from collections import Counter, defaultdict

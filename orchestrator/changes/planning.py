@@ -4,8 +4,6 @@ The phases need not know every rule of the cluster. A refused step is tried agai
 and at last with its VM shut down. So a VM restarts only if the cluster insists on it.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The virtual disks that a cluster has, and how `--erase` and `--disk` name them."""
 
-from __future__ import annotations
-
 import ntpath
 import re
 import shlex

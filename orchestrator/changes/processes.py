@@ -1,7 +1,5 @@
 """The `LabProcesses` of a local lab and of a compose project."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Asks the user about an entry without a disk, unless it can only mean an empty one."""
 
-from __future__ import annotations
-
 import ntpath
 from collections.abc import Mapping
 

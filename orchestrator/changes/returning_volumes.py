@@ -1,7 +1,5 @@
 """The disks on the volumes that an edit adds. A rehearsal cannot mount a LUN, so it never has them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from model.changes.known_disks import RememberedDisk

@@ -3,8 +3,6 @@
 They create and remove no host, VM or disk, and leave alone those that only one side has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, Literal, TypeAlias

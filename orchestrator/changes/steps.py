@@ -1,7 +1,5 @@
 """The steps of a plan. Most are operations; the others are work that only the lab can do."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeAlias

@@ -1,7 +1,5 @@
 """The phases for LUNs and shared volumes. Nothing is ever deleted from the array."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Renders a chaos run as a self-contained HTML page, with a chart of each client's latency and gaps over time."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections import Counter

@@ -1,7 +1,5 @@
 """Attacks or watches a running lab, and returns the verdict with what a replay needs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Runs a user's client as a child process, and calls it as docs/reference/client.md describes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """An ordinary PostgreSQL client that commits one row after another, and remembers which commits were acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

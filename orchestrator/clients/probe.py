@@ -1,7 +1,5 @@
 """Runs one client for each of several VMs and roles, and records every request in a history."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

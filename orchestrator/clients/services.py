@@ -1,7 +1,5 @@
 """The protocols of the built-in VM and of the roles' services, as a client that writes unique values speaks them."""
 
-from __future__ import annotations
-
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Mapping
@@ -330,7 +328,7 @@ def _jobs(data: bytes) -> dict[int, str]:
             elif name == b"job-name":
                 jobs[number] = value.decode()
             at += 2 + size
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise ValueError("the printer's response is truncated") from None
     return jobs
 

@@ -5,8 +5,6 @@ any write. A scenario that tests the array's fencing uses these clients to ensur
 connect directly to the guest, bypassing the switch.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection

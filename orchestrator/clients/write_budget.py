@@ -1,7 +1,5 @@
 """Keeps a client from filling its VM's disk, which would be an outage that the client itself has caused."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SHARED_DISK: Final = 0.2

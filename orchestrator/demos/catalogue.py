@@ -1,7 +1,5 @@
 """The list of demos. A demo's module is imported only when the demo runs."""
 
-from __future__ import annotations
-
 import importlib
 import json
 from collections.abc import Callable

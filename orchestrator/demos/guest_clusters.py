@@ -1,7 +1,5 @@
 """The demos `guest-cluster`, `single-host` and `both`: the same faults, applied to three guest cluster layouts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Final
 
@@ -57,7 +55,7 @@ def both() -> tuple[DemoStep, ...]:
     )
 
 
-async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Describe both clusters and check that the role responds to its client."""
     assert stage.nested is not None, "this demo needs a guest cluster"
     hosts, nested = stage.hosts.driver.definition, stage.nested.driver.definition
@@ -121,7 +119,7 @@ def _check_failed_over(stage: Stage, recovery: Recovery, lost: str) -> None:
     stage.narrator.note(f"The client kept the same address and got no reply for {recovery.gap.seconds * 1000:.0f} ms.")
 
 
-async def crash_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def crash_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Crash the VM that runs the role. The role fails over, and the host restarts the VM."""
     assert stage.nested is not None, "this demo needs a guest cluster"
     driver = stage.nested.driver
@@ -147,7 +145,7 @@ async def crash_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement, Non
     )
 
 
-async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Kill the host of the VM that runs the role. The VM restarts on another host unless it is pinned."""
     vm = (await stage.owner(ROLE)).name
     host = (await stage.owner(vm)).name
@@ -188,7 +186,7 @@ async def _dead_host(stage: Stage) -> LabMember | None:
     return next((member for member in members if member.node and member.state is ProcessState.DEAD), None)
 
 
-async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Start the dead host, and move its VM back if the VM failed over."""
     host = await _dead_host(stage)
     if host is None:
@@ -227,7 +225,7 @@ class OnlyHost:
         (host,) = stage.hosts.driver.definition.nodes
         return host
 
-    async def kill(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def kill(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         """Kill the host, and check that the role is down."""
         narrator, seen, host = stage.narrator, stage.probe.stats[ROLE], self._host(stage).name
         yield StepAnnouncement(
@@ -247,7 +245,7 @@ class OnlyHost:
             f"{ROLE} responded although its host is dead",
         )
 
-    async def start(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def start(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         """Start the host, and wait for the role to come back online."""
         host = self._host(stage).name
         if await _dead_host(stage) is None:

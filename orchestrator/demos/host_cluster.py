@@ -1,7 +1,5 @@
 """The demo `host-cluster`: the host of VM D1 is killed, restarted and frozen while a client writes to the VM."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncGenerator
 from typing import Final
@@ -54,7 +52,7 @@ def _show_holder(stage: Stage, snapshot: Snapshot) -> None:
     stage.narrator.note(f"array    LUN 2 is reserved by {initiator} with key {key:016x} ({meaning})")
 
 
-async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Describe the cluster and check that the VM responds to its client."""
     narrator, definition = stage.narrator, stage.hosts.driver.definition
     yield StepAnnouncement(
@@ -85,7 +83,7 @@ async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     await stage.warm(VM)
 
 
-async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def kill_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Kill the host that owns the VM, and show how the VM fails over to another host."""
     narrator = stage.narrator
     snapshot = await stage.hosts.snapshot()
@@ -150,7 +148,7 @@ async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
         narrator.check(False, "", f"these phases were not recorded: {', '.join(missing)}")
 
 
-async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Start the dead host, and check that the VM does not fail back."""
     narrator = stage.narrator
     snapshot = await stage.hosts.snapshot(retry=True)
@@ -184,7 +182,7 @@ async def restart_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     )
 
 
-async def freeze_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def freeze_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Freeze the owner until another host takes over, then thaw the old owner and let it try to write.
 
     Two mechanisms fence the thawed node: its expired lease and the array's reservation. Either can act first, so the

@@ -1,7 +1,5 @@
 """The demos `inside-failure` and `recovery`: failover cannot repair a corrupted disk, so the VM must be restored."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import Final
@@ -48,7 +46,7 @@ def recovery() -> tuple[DemoStep, ...]:
     )
 
 
-async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def inspect(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Describe which cluster protects each workload."""
     assert stage.nested is not None, "this demo needs a guest cluster"
     nested = stage.nested.driver.definition
@@ -78,7 +76,7 @@ class BrokenVm:
     def _file(self, stage: Stage) -> Path:
         return stage.directory.path / f"{self._vm}.vhd"
 
-    async def save(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def save(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         """Take a checkpoint of the VM, then let its client write more records."""
         vm = self._vm
         yield StepAnnouncement(
@@ -93,7 +91,7 @@ class BrokenVm:
         stage.narrator.note(f"{disk.file.name} ({disk.size >> 20} MiB) contains {self._checkpointed} appends.")
         await stage.warm(vm)
 
-    async def corrupt(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def corrupt(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         """Corrupt the VM, and wait until the cluster leaves it in the Failed state."""
         narrator, vm, hosts = stage.narrator, self._vm, stage.hosts.driver.definition.nodes
         owner = await stage.owner(vm)
@@ -120,7 +118,7 @@ class BrokenVm:
             f"{vm} was not tried on every host (tried: {tried or 'none'})",
         )
 
-    async def restore(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def restore(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         """Restore the VM from its checkpoint. Writes made after the checkpoint are lost."""
         narrator, vm = stage.narrator, self._vm
         if not self._fault_us:
@@ -151,7 +149,7 @@ class BrokenVm:
         stage.outcomes.append(FaultOutcome(fault, vm, host_action, NO_CLUSTER, gap.seconds, "it is restored", lost))
 
 
-async def corrupt_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def corrupt_guest_node(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Corrupt the VM that runs the role, and check that the role fails over."""
     assert stage.nested is not None, "this demo needs a guest cluster"
     narrator = stage.narrator

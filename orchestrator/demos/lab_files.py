@@ -1,7 +1,5 @@
 """The lab files of the demos, which `hvc demo NAME --show-lab` prints."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.lab import lab_file

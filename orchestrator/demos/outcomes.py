@@ -1,7 +1,5 @@
 """The summary table of a demo: how each fault was handled, and the downtime and data loss that a client measured."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

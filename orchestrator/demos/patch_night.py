@@ -1,7 +1,5 @@
 """The demo `patch-night`: every host's cluster service restarts, and live migration keeps the VMs running."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
@@ -57,7 +55,7 @@ async def _without_reboot(
     stage.outcomes.append(FaultOutcome(title, VM, reaction, NO_CLUSTER, 0.0 if gap is None else gap.seconds))
 
 
-async def drain(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def drain(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Pause a host and move its VM away."""
     yield StepAnnouncement(
         f"Drain {HOST}",
@@ -71,7 +69,7 @@ async def drain(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     )
 
 
-async def restart(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def restart(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Stop the drained host's cluster service and start it again."""
     before = await stage.owner(VM)
     yield StepAnnouncement(
@@ -97,7 +95,7 @@ async def restart(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     stage.narrator.check(await stage.owner(VM) == before, f"{VM} was not affected", f"{VM} was restarted or moved")
 
 
-async def resume(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def resume(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Resume the host and fail its VM back."""
     yield StepAnnouncement(
         f"Resume {HOST}",
@@ -115,7 +113,7 @@ async def resume(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     await stage.hosts.until_healthy(HEALTHY_S)
 
 
-async def update_others(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def update_others(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Update the remaining hosts as Cluster-Aware Updating does."""
     yield StepAnnouncement(
         "Run the update",

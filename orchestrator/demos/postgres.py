@@ -1,7 +1,5 @@
 """The demo `postgres`: a real database loses no commit when its host dies, and no connection in a live migration."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncGenerator
 from typing import Final
@@ -36,7 +34,7 @@ def steps() -> tuple[DemoStep, ...]:
 class _Demo:
     _client: Writer
 
-    async def connect(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def connect(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         yield StepAnnouncement(
             "Connect",
             f"{VM} is Debian's Linux and PostgreSQL under QEMU, with its disk on a shared volume. An ordinary client "
@@ -50,7 +48,7 @@ class _Demo:
         host = owner_in(snapshot, VM).name
         stage.narrator.note(f"{VM} runs on {host}, and has committed {COMMITS} rows at {self._client.address}.")
 
-    async def kill_host(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def kill_host(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         before, narrator = await stage.owner(VM), stage.narrator
         yield StepAnnouncement(
             f"Kill {before.name}",
@@ -69,7 +67,7 @@ class _Demo:
         narrator.note((await injection.start(stage.hosts.driver, before.name)).text)
         await stage.hosts.until_healthy(HEALTHY_S)
 
-    async def migrate(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def migrate(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         yield StepAnnouncement(
             f"Move {VM}",
             f"`hvc move {VM}` copies the guest's memory to another host while the client commits.",
@@ -87,7 +85,7 @@ class _Demo:
         )
         stage.outcomes.append(FaultOutcome(f"{VM} is moved", VM, f"live-migrates {VM}", NO_CLUSTER, gap_s))
 
-    async def verify(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def verify(self, stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         yield StepAnnouncement(
             "Count", "The client stops, and reads all rows back.", "Every acknowledged commit is there."
         )

@@ -1,7 +1,5 @@
 """The demos `quorum` and `split-brain`: how votes decide whether a cluster runs, and which side of a partition does."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Final
 
@@ -62,7 +60,7 @@ async def _settled(stage: Stage) -> Snapshot:
     return await stage.hosts.until(settled, "a healthy lab with an odd number of votes", HEALTHY_S)
 
 
-async def count_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def count_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Show the votes of the healthy cluster."""
     definition = stage.hosts.driver.definition
     even = len(definition.nodes) % 2 == 0
@@ -80,7 +78,7 @@ async def count_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         await stage.warm(group.name)
 
 
-async def kill_idle_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def kill_idle_host(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Kill a host without VMs, and show how dynamic quorum and the dynamic witness adjust the votes."""
     before = await stage.owner(VM)
     idle = next(node for node in reversed(stage.hosts.driver.definition.nodes) if node.id != before.node)
@@ -104,7 +102,7 @@ async def kill_idle_host(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]
     stage.narrator.check(owner_in(after, VM) == before, f"{VM} was not interrupted", f"{VM} was restarted")
 
 
-async def kill_owner(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def kill_owner(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Kill one of the last two hosts. The other keeps quorum with the witness."""
     lost = await stage.owner(VM)
     yield StepAnnouncement(
@@ -122,7 +120,7 @@ async def kill_owner(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     stage.outcomes.append(FaultOutcome("A second host is killed", VM, reaction, NO_CLUSTER, recovery.gap.seconds))
 
 
-async def kill_witness(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def kill_witness(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Kill the witness, which leaves the last host without quorum."""
     last = await stage.owner(VM)
     yield StepAnnouncement(
@@ -156,7 +154,7 @@ async def _check_quorum_lost(stage: Stage, names: set[str], since_us: int) -> No
         )
 
 
-async def restore_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def restore_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Start the witness, which is enough for quorum, and then the dead hosts."""
     driver = stage.hosts.driver
     dead = [member.name for member in await driver.members() if member.node and member.state is ProcessState.DEAD]
@@ -181,7 +179,7 @@ async def restore_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
         )
 
 
-async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Cut the link between two sites of equal size, and check that only one of them keeps running VMs."""
     definition, narrator = stage.hosts.driver.definition, stage.narrator
     before = await _settled(stage)
@@ -228,7 +226,7 @@ async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     )
 
 
-async def heal_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+async def heal_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
     """Restore the link, and check that the losing site rejoins without taking a VM back."""
     names = [group.name for group in stage.hosts.driver.definition.groups]
     before = [await stage.owner(name) for name in names]

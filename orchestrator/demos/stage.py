@@ -3,8 +3,6 @@
 Everything that a demo reports comes from a status reply, a recorded fact or a client's measurement.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -3,8 +3,6 @@
 The terminal plays all steps in order; the console waits for a click before each one.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -24,7 +22,7 @@ class StepAnnouncement:
     expect: str
 
 
-Act: TypeAlias = Callable[[Stage], AsyncGenerator[StepAnnouncement, None]]
+Act: TypeAlias = Callable[[Stage], AsyncGenerator[StepAnnouncement]]
 """A step's action: a generator that yields one plan and executes it when resumed, or yields nothing to skip."""
 
 
@@ -61,7 +59,7 @@ def detection_phrase(properties: Properties) -> str:
 def verify_data(group: str) -> Act:
     """Return the final action of a demo, which verifies the data of a group."""
 
-    async def act(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
+    async def act(stage: Stage) -> AsyncGenerator[StepAnnouncement]:
         yield StepAnnouncement(
             f"Verify {group}",
             f"The client of {group} stops writing and reads all records back from the disk.",

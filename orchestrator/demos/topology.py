@@ -3,8 +3,6 @@
 An item is drawn as lost unless a snapshot confirms its state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum

@@ -4,8 +4,6 @@ A running VM is read from a temporary checkpoint, so the files are what a power 
 allocated blocks are copied. An export that fails or is interrupted leaves no file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -129,7 +127,7 @@ async def export(
         require_free(files, force=force)  # check again, because the copy can take minutes
         for part, target in zip(parts, files, strict=True):
             part.replace(target)
-    return list(map(ExportedDisk, files, sizes))
+    return list(map(ExportedDisk, files, sizes, strict=True))
 
 
 async def export_drives(observer: Observer, choice: DiskChoice, files: dict[str, Path], percent: Percent) -> None:

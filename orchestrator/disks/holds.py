@@ -1,7 +1,5 @@
 """Hold virtual disks through the cluster while a command reads or writes them (decision 0045)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Write the image of a real VM to its disk before the VM first starts, with the fenced import of `imports`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

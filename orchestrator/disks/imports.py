@@ -5,8 +5,6 @@ earlier writers as a new owner would: a host that appears to be down may merely 
 The import never releases a reservation. The footer is written last, so a VM never boots from a partial import.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -1,7 +1,5 @@
 """Read the journal of a VM without an image: in a file, on its disk or in a checkpoint."""
 
-from __future__ import annotations
-
 from model.cluster.definition import Role
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure

@@ -1,7 +1,5 @@
 """Read a disk of a host's drive or a share from its LUN alone. This needs no quorum (decision 0067)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The progress of a copy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Restore a VM from exported files, in any lab. The files are validated before the VM is taken offline."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

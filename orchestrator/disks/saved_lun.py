@@ -1,7 +1,5 @@
 """List, check and extract the virtual disks in a LUN's file, without a lab. The file is untrusted input."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

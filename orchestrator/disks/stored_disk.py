@@ -1,7 +1,5 @@
 """Read a virtual disk through its layers, as its guest sees it or as it is in a checkpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Export a whole VM to a folder, and import it from one. Export-VM and Import-VM use the same layout."""
 
-from __future__ import annotations
-
 import contextlib
 import ntpath
 import shlex

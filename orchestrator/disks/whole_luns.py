@@ -1,7 +1,5 @@
 """Erase a LUN of a running lab, copy one to a file, or copy a file to a new one. Only blocks with data are copied."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import tempfile

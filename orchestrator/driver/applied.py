@@ -1,7 +1,5 @@
 """The lab file that a lab was last given, and how far an edit of it has come. A lab keeps this in `applied.json`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A process in the same pid namespace is looked up. Any other, such as the console
 as alive while it renews its claim.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Every function raises Failure if the node refuses the request or does not reply.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc

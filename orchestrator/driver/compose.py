@@ -6,8 +6,6 @@ because a published port can disappear when its network is disconnected.
 This module also maps lab processes to compose services and links to networks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -3,8 +3,6 @@
 The `definition` service issues the credentials into volumes. Anyone who can use the Docker engine can read them.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Find the labs that run as compose projects. This uses the `docker` command, so it works outside an event loop."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

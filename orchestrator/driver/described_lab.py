@@ -1,7 +1,5 @@
 """Reads what the lab file of a running lab says: as it was last applied, and as it is now."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from dataclasses import dataclass
@@ -71,7 +69,7 @@ def described_in(folder: Path) -> DescribedLab:
         return DescribedLab(earlier, unread="this run cannot find the lab file")
     try:
         present = lab_file.load(Path(owner.path))
-    except (OSError, lab_file.LabInvalid):
+    except OSError, lab_file.LabInvalid:
         return DescribedLab(earlier, unread=f"{owner} is invalid or unreadable (see `hvc check`)", is_invalid=True)
     if present.name != earlier.name:
         return DescribedLab(earlier, unread=f"{owner} now describes another lab, {present.name}")

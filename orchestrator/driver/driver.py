@@ -4,8 +4,6 @@ It is implemented by `local` (processes on this machine), `compose` and `in_cont
 `orchestrator.operate.nested.drivers` (guest clusters), so the same commands work for all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

@@ -3,8 +3,6 @@
 Operations that the API lacks go through `compose.docker`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -8,8 +8,6 @@ offers the operations of `ContainerEngine`, and checks that each container belon
     GET /             an empty reply, without asking the engine: the proxy is not paused
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import socket

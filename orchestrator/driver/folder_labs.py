@@ -1,7 +1,5 @@
 """Which labs a command without `--lab` may act on, given its working folder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence
@@ -55,7 +53,7 @@ def _is_lab_file(file: Path) -> bool:
 
     try:
         return file.is_file() and file.stat().st_size <= MAX_FILE_BYTES and is_lab(parse_toml(file.read_bytes())[1])
-    except (OSError, TomlSyntaxError):
+    except OSError, TomlSyntaxError:
         return False
 
 

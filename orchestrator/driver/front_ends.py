@@ -3,8 +3,6 @@
 Each has a record in the lab's directory, so that `hvc status` shows it. `hvc down` ends them with the lab.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 No node reads it, so it is not part of the cluster definition, and may change between two starts of a lab.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

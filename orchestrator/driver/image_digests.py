@@ -1,7 +1,5 @@
 """Identifies the images of a lab file by their contents."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

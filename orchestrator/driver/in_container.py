@@ -5,8 +5,6 @@ names are used as addresses and a process counts as alive if its port is open. L
 nodes' chaos services, but all other faults are refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -4,8 +4,6 @@ A session sends one command at a time, using the same protocol as the nodes. It 
 because the login would end that node's session.
 """
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
 from typing import Final
@@ -93,6 +91,6 @@ class ArraySession:
             async with asyncio.timeout(TIMEOUT_S):
                 await self._call.write(request)
                 response = await self._call.read()
-        except (TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except TimeoutError, grpc.aio.AioRpcError, asyncio.InvalidStateError:
             return None
         return response if isinstance(response, san_pb2.PathResponse) else None

@@ -7,8 +7,6 @@ A lab in containers has no such file. Until a poll has found quorum, a command h
 initial definition, and must not conclude from it that something is absent or unused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

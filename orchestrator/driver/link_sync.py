@@ -1,7 +1,5 @@
 """Keeps the nodes' copies of the table of link faults up to date (decision 0056)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ It signals and restarts the processes listed in the lab's record, regardless of 
 check how its actions affect the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -1,7 +1,5 @@
 """Loads the credentials with which commands control a lab. All functions raise Failure REFUSED."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ A lab that has recorded no file belongs to the first file that starts it without
 the same record in a volume (see `launch.project_ownership`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex
@@ -75,7 +73,7 @@ def of_earlier_version(directory: LabDir) -> OwningFile | None:
         if int(directory.format.read_bytes()) >= _FIRST_FORMAT:
             return None
         file = Path(json.loads(directory.applied.read_bytes())["version"]["file"])
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return None
     if not file.is_absolute() or not os.path.isfile(file):
         return None

@@ -4,8 +4,6 @@ Every child gets a log file, an environment variable that identifies its lab, an
 reaches only the orchestrator, which stops its children in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """What a lab in containers was started with. Drivers read this record, because the lab file may have changed since."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from typing import Any, Final, TypeAlias

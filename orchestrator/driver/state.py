@@ -4,8 +4,6 @@ A process matches its record only if the pid, start time and boot id all agree, 
 `stored` for the checks on a stopped lab's data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

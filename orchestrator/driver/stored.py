@@ -14,15 +14,13 @@
 Missing or unreadable state raises `Unreadable`. Such a lab is never treated as a new one.
 """
 
-from __future__ import annotations
-
 import json
 import stat
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from model.changes.keys import HOSTS
 from model.cluster.definition import ClusterDefinition
@@ -38,8 +36,6 @@ from runtime.witness import witness_file
 
 from . import host_data, owner, ownership
 from .state import START_OVER, LabDir, Unreadable, keep_data_remedy, labs
-
-T = TypeVar("T")
 
 PROBES_FILE: Final = "probes.json"
 ARRAY_DATABASE: Final = "array.sqlite"
@@ -205,7 +201,7 @@ def _check_witness(path: Path) -> None:
             raise Unreadable(path, "the file is missing, but the lab has data", remedy)
     except OSError:
         return  # the cluster itself handles an unreachable share
-    except (witness_file.NotAWitness, ValueError):
+    except witness_file.NotAWitness, ValueError:
         raise Unreadable(path, "it is not a witness file", remedy) from None
 
 
@@ -252,7 +248,7 @@ def probes(directory: LabDir, definition: ClusterDefinition) -> dict[str, Readin
     return {} if found is None else {vm: probe for vm, vm_id, probe in found.probes if (vm, vm_id) in real}
 
 
-def _load(kind: type[T], path: Path, remedy: str) -> T | None:
+def _load[T](kind: type[T], path: Path, remedy: str) -> T | None:
     try:
         return upgrades.load(kind, path.read_bytes())
     except FileNotFoundError:

@@ -1,7 +1,5 @@
 """The client ports of the virtual switch: those of real VMs' guests, and all those of a lab in containers."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The application that an image starts, and where its files come from."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

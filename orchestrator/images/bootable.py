@@ -3,8 +3,6 @@
 Boot code proves nothing, because Windows also writes it to data disks and to disks for UEFI. The partitions decide.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -7,8 +7,6 @@ owners of the files between `tar` and `mke2fs`. A full system has the kernel's m
 lies before the root partition so that the latter can grow.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Copy file capabilities, which `fakeroot` hides from `mke2fs`, into a new ext4 file system."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Download Debian's packages without root, and keep the parts that every image needs to boot."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

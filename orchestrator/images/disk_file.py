@@ -3,8 +3,6 @@
 Sources: Microsoft, Virtual Hard Disk Image Format Specification 1.0, and [MS-VHDX], whose sections are numbered here.
 """
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
 from collections import defaultdict

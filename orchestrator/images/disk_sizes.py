@@ -1,7 +1,5 @@
 """Give each real VM of a lab the generation and disks that its images need. Parsing a lab file opens no image."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, Extent, Role, VirtualDisk

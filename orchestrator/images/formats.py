@@ -4,8 +4,6 @@ Sources: Microsoft, Virtual Hard Disk Image Format Specification 1.0 and [MS-VHD
 QEMU, docs/interop/qcow2.txt.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import struct
@@ -95,7 +93,7 @@ def detect(file: BinaryIO, suffix: str = "") -> Format:
         if head[at : at + len(mark)] == mark:
             try:
                 return read(file, head)
-            except (struct.error, ValueError):  # truncated or damaged: only the format's name is known
+            except struct.error, ValueError:  # truncated or damaged: only the format's name is known
                 return read(file, b"")
     return as_vhd or raw
 

@@ -1,7 +1,5 @@
 """Read a disk's partition table. Source: UEFI Specification 2.10, chapter 5."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Boot an image in QEMU alone, from a local file and without a lab."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from runtime.process import qemu

@@ -3,8 +3,6 @@
 The user `postgres` needs no password. Page checksums are on, and all settings for durability have their defaults.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

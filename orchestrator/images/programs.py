@@ -1,7 +1,5 @@
 """Run the programs that build an image."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

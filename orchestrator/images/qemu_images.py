@@ -4,8 +4,6 @@ That command follows backing files, external data files and VMDK extents. An unt
 to copy a private file from this machine into a VM's disk. It also reads the missing end of a truncated file as zeros.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ Files are read block by block, and every size and offset in their metadata is ch
 Microsoft, Virtual Hard Disk Image Format Specification 1.0.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

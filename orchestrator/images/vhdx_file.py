@@ -4,8 +4,6 @@ The log is replayed in memory, so a file is never changed. No parent is opened: 
 path. Every size and offset is checked against the file's length.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -120,7 +118,7 @@ class OpenVhdx:
             regions = self._regions()
             self._describe(self._metadata(regions[METADATA_REGION]))
             bat = regions[BAT_REGION]
-        except (KeyError, struct.error):
+        except KeyError, struct.error:
             raise ValueError("its metadata is incomplete") from None
         self._chunk_ratio = SECTORS_PER_CHUNK * self.logical_sector // self.block_bytes
         self._blocks: dict[int, tuple[int, int]] = {}

@@ -4,8 +4,6 @@ The log is a ring of entries. Each names the oldest entry that was still needed 
 entries to replay are those from the newest entry's tail up to that entry.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

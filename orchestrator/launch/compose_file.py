@@ -4,8 +4,6 @@ The file has only what Docker must know: services, mounts and published ports. T
 the lab file when they start (`container_configs`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

@@ -4,8 +4,6 @@ Docker runs what they describe as root. They are not inspected: a compose file c
 for byte, what hvcluster writes for the lab.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
@@ -77,7 +75,7 @@ def _origin_of(file: Path) -> tuple[str, Path] | None:
                 return project, (file.parent / lab_file.replace("$$", "$")).resolve()
             case _:
                 return None
-    except (OSError, ValueError, RuntimeError, yaml.YAMLError):
+    except OSError, ValueError, RuntimeError, yaml.YAMLError:
         return None
 
 
@@ -106,7 +104,7 @@ def _variable(file: Path, name: str) -> str:
     """Return a variable of a compose file's service `definition`, or ""."""
     try:
         return str(yaml.safe_load(file.read_bytes())["services"]["definition"]["environment"][name]).replace("$$", "$")
-    except (OSError, ValueError, RuntimeError, LookupError, TypeError, yaml.YAMLError):
+    except OSError, ValueError, RuntimeError, LookupError, TypeError, yaml.YAMLError:
         return ""
 
 

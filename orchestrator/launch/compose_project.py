@@ -1,7 +1,5 @@
 """Run the lab of a scenario as a temporary compose project."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

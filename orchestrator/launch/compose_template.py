@@ -7,8 +7,6 @@ Each `{{ expression }}` is written as a number or as one whole quoted string, un
 - `safe`: the output of a macro, whose values are quoted already.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import jinja2

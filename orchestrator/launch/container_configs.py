@@ -1,7 +1,5 @@
 """The addresses and folders of a lab in containers, which compose.yaml, the stack and generated projects all use."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

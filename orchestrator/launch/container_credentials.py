@@ -1,7 +1,5 @@
 """Issues the credentials of a lab that runs in containers: a compose project or a swarm stack."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Build the container image from the running hvcluster, which may be a checkout or an installed wheel."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The files and folders that a lab file names, and where containers find them."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass

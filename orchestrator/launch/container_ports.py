@@ -4,8 +4,6 @@ A compose file lists the ports that it publishes, with their users. A VM that co
 added VMs, which are published already, so that Docker need not create the switch again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from itertools import count, filterfalse

@@ -4,8 +4,6 @@ The lab says what the cluster is. A `Deployment` adds the addresses and folders:
 guest nodes, and `container_configs` has those of containers.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

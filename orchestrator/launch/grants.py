@@ -1,7 +1,5 @@
 """Update the consent that a lab's nodes check, because they cannot read the user's own records."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path

@@ -7,8 +7,6 @@ A tied lab is one that stops when its owner process exits. Both starting and sto
 interleave.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -6,8 +6,6 @@ For a guest cluster, the plan has a program description for each VM and a switch
 owns a VM runs its program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """Keeps the fork server of a lab, or of several labs that run one after another."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -4,8 +4,6 @@ Compose tells a container nothing about its folder, and a variable that only `hv
 the services. So a lab file is identified by the source of its mount: its path within its file system.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import os

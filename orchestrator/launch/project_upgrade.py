@@ -5,8 +5,6 @@ nodes' volumes, because a user could not remove a volume that another container 
 that it replaces, and `ready` puts them back if every node has exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

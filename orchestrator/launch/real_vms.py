@@ -1,7 +1,5 @@
 """Check that this machine can run a lab's real VMs, and choose how QEMU runs them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Such a lab started only with a file that gave its stored definition. So the file is its record, if that still holds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator, Mapping

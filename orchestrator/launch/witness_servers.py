@@ -5,8 +5,6 @@ running, because a node that was down during the change still has the old witnes
 `hvc up`, so the nodes look up a server's address by name in `LabDir.witness_servers`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.cluster.definition import WitnessResource

@@ -4,8 +4,6 @@ Every check opens a new connection, because an existing connection keeps working
 accepting clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping
@@ -91,7 +89,7 @@ async def failed_requests(targets: Mapping[str, Address], path: str, group_key: 
                 status, body = await _get(address, path, group_key)
         except TimeoutError:
             return CheckError(CheckStage.UNANSWERED, served.NO_REPLY)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return CheckError(CheckStage.NOT_CONNECTED, f"the connection to {address} failed")
         if status == HTTPStatus.OK and body.strip() in (b"{}", b"[]"):
             return None
@@ -104,7 +102,7 @@ async def failed_requests(targets: Mapping[str, Address], path: str, group_key: 
 def _reason_in(body: bytes) -> str:
     try:
         return str(json.loads(body)["reason"])
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return ""
 
 

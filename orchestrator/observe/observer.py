@@ -3,8 +3,6 @@
 A process that misses the deadline of a status query is left out of the snapshot. Nothing here changes the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ Each function returns the problems by the name of their process, node, volume or
 `within_s` is the time that the wait has left: an automatic retry after that does not help.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Callable, Collection, Iterable

@@ -3,8 +3,6 @@
 Only observers run probes. The cluster never sees their results, so a failing probe causes no failover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

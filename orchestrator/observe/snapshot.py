@@ -1,7 +1,5 @@
 """A snapshot of a lab: the views of its nodes, the states of its processes, and the LUNs of its array."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

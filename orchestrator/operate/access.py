@@ -4,8 +4,6 @@
 container of a compose project, or for the switch of a local lab, which renews certificates that are due.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import signal

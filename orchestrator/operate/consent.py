@@ -1,7 +1,5 @@
 """Stores the owner's consent to resources that reach outside the lab. Only code that has seen --trust may call this."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The result type and the shared parameter types of operations. The API publishes the annotations as descriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, TypeAlias
 

@@ -1,7 +1,5 @@
 """Send an operation that may copy memory or disks, and report its progress until it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final

@@ -1,7 +1,5 @@
 """Performs an operation of `model.operations` on a running lab. Every front end calls `perform`."""
 
-from __future__ import annotations
-
 from model.operations import Move, Operation, Pause
 from model.values import replace
 from orchestrator.driver.compose import Compose

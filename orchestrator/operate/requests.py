@@ -4,8 +4,6 @@ Every attempt has the same id, so the operation takes effect at most once. It co
 stops waiting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import uuid

@@ -3,8 +3,6 @@
 A step is a function that is registered with `run` for one operation. Most operations need none.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import singledispatch
 

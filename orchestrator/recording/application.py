@@ -3,8 +3,6 @@
 Each endpoint has its own process, so a call that hangs holds up no other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import statistics

@@ -1,7 +1,5 @@
 """Copies the array's command journal into a history, from the start of a run on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

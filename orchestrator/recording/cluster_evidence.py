@@ -1,7 +1,5 @@
 """Records what one cluster reports during a run: its condition and its nodes' facts."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Runs the user's `--workload` and `--verify` commands, and reports how they end."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

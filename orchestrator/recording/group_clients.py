@@ -1,7 +1,5 @@
 """Keeps one client on each group of a cluster while groups are added, renamed and removed, and addresses change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 
 from aiohttp import ClientSession

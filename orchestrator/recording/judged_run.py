@@ -1,7 +1,5 @@
 """The frame around the faults of any run: evidence before them, the user's commands, and evidence after them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

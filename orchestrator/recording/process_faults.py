@@ -1,7 +1,5 @@
 """Lists the faults that show in a running lab's processes and containers. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from model.cluster.definition import ClusterDefinition

@@ -8,8 +8,6 @@ async with RunRecorder(observers, options) as recorder:
     verdict = await recorder.verdict()
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

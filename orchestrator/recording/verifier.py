@@ -3,8 +3,6 @@
 A program may work on some hosts only, and its role may have left the others by the end of the run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

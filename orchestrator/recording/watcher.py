@@ -1,7 +1,5 @@
 """Records the faults that another program, or a scenario's steps, cause in a lab."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Sequence

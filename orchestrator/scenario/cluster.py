@@ -1,7 +1,5 @@
 """One cluster of a running lab, as scenarios and chaos runs use it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ The lab is not tied to that process; the scenario runner shuts it down. If the r
 process sees end of file on standard input and shuts the lab down instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -8,12 +8,10 @@ waiting for the reply, which `model.scenario.replies` checks later. This module 
 rules in `model.scenario.injection`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from model import operations as op
 from model.cluster.vocabulary import DrainStatus, NodeId, NodeState, NodeStatus
@@ -64,8 +62,6 @@ from .requests import StepRequests, reply_to
 from .undo_log import UndoLog
 
 RETRY_S: Final = 0.2
-
-_T = TypeVar("_T")
 
 
 class Orchestrator(Protocol):
@@ -133,7 +129,7 @@ class LabFaultInjector:
         """Return the name of the node with a role, or any other name as it is. Raises Failure as `resolve` does."""
         return await self._with_roles(lambda roles: roles.node(target)) if is_role(target) else target
 
-    async def _with_roles(self, look_up: Callable[[NodeRoles], _T]) -> _T:
+    async def _with_roles[T](self, look_up: Callable[[NodeRoles], T]) -> T:
         loop = asyncio.get_running_loop()
         end = loop.time() + ROLE_TIMEOUT_S * max(LAB_TIME_SCALE, self._driver.definition.properties.time_scale)
         while True:
@@ -265,7 +261,7 @@ class LabFaultInjector:
 
     # Operator requests
 
-    def _later(self, work: Coroutine[None, None, _T], name: str) -> asyncio.Task[_T]:
+    def _later[T](self, work: Coroutine[None, None, T], name: str) -> asyncio.Task[T]:
         task = asyncio.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -1,7 +1,5 @@
 """Builds the lab configuration for a scenario, and rejects scenarios that only the simulator can run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, cycle
 from typing import Final

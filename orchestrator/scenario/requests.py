@@ -1,7 +1,5 @@
 """Sends the operations of a scenario to real nodes, and records the data that they discard."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Container

@@ -4,8 +4,6 @@ A scenario gets its own lab, which is removed afterward, or uses a running lab. 
 steps. At the end, the lab is repaired, and `runs.verdict` judges the recorded history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

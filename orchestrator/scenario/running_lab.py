@@ -1,7 +1,5 @@
 """A lab of processes or containers as the scenario runner uses it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import reduce

@@ -1,7 +1,5 @@
 """Keeps a run's claim up to date with what the run does to one cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

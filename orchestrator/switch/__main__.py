@@ -6,8 +6,6 @@ and renews its certificates. When its configuration is written again, it follows
 `guests` describes the network of real VMs.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """Tells commands which configuration the switch follows. Until it has read a new one, its ports may still change."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

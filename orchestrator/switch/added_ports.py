@@ -4,8 +4,6 @@ The switch records them in a file. Commands cannot read the files of a container
 the record to every client of its *directory port*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path
@@ -37,7 +35,7 @@ def load(file: Path) -> AddedPorts:
     """Return the recorded addresses. Without a usable file there are none, and the switch opens new ports."""
     try:
         return upgrades.load(AddedPorts, file.read_bytes())
-    except (OSError, canonical_json.Malformed):
+    except OSError, canonical_json.Malformed:
         return AddedPorts()
 
 
@@ -63,5 +61,5 @@ async def query(host: str, port: int) -> AddedPorts:
             reader, writer = await asyncio.open_connection(host, port, limit=MAX_BYTES)
             with contextlib.closing(writer):
                 return canonical_json.load(AddedPorts, await reader.readline())
-    except (OSError, ValueError):  # includes TimeoutError and Malformed
+    except OSError, ValueError:  # includes TimeoutError and Malformed
         return AddedPorts()

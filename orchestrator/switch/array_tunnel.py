@@ -1,7 +1,5 @@
 """Carries one guest's iSCSI connections from its hub to the array, which learns from the switch whose they are."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """The ports and IP addresses that the switch has chosen. Unlike `added_ports`, this record outlives `hvc down`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 
@@ -36,7 +34,7 @@ def load(added_ports: Path) -> Assignments:
     """Return the record. It holds only preferences, so without a usable file the switch chooses again."""
     try:
         return upgrades.load(Assignments, file_of(added_ports).read_bytes())
-    except (OSError, Malformed):
+    except OSError, Malformed:
         return Assignments()
 
 

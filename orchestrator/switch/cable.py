@@ -1,7 +1,5 @@
 """The switch's end of the VmNetwork stream, which carries one guest's frames to and from its owner node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

@@ -8,8 +8,6 @@ Each VM has one cable and one hub, which stay in the switch when the VM moves. O
 token is connected to the cable, so a stale copy of a VM reaches nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

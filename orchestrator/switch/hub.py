@@ -5,8 +5,6 @@ this end of each connection never moves, connections survive a live migration. T
 but the clients that connect to it and the array's portals (`restrict=on`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 Performs no I/O. The frames come from guests, so a malformed one gets no reply and raises nothing.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from ipaddress import IPv4Address

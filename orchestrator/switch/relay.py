@@ -4,8 +4,6 @@ The relay preserves half-closes, limits the number of connections, and never ins
 protocols because streams would make an extra copy of every byte.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

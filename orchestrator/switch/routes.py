@@ -3,8 +3,6 @@
 A route's fencing token never decreases, so a late announcement from a previous owner is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

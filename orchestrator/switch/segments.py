@@ -4,8 +4,6 @@ Each VM network is one Ethernet segment. The switch learns MAC addresses, and fl
 ones. It answers DHCP and DNS itself. Frames for the gateway and the array go only to the sender's own hub.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

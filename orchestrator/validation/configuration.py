@@ -3,8 +3,6 @@
 Each test returns the lines of its report. Evicted nodes are not tested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations
 

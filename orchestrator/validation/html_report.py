@@ -1,7 +1,5 @@
 """Render a validation report as a self-contained HTML page."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.formats.html_page import report_templates

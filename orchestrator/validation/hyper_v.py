@@ -1,7 +1,5 @@
 """The Hyper-V Configuration tests, which find the hosts to which a VM cannot move."""
 
-from __future__ import annotations
-
 from model.cluster.hardware import incompatibilities, processors_differ
 from model.values import replace
 from model.vms import unclustered

@@ -1,7 +1,5 @@
 """The results of a validation run. Categories and tests use the Test-Cluster names where one exists."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

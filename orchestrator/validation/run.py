@@ -3,8 +3,6 @@
 Tests are listed in report order. A test that cannot run fails and reports why, and the other tests still run.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field

@@ -4,13 +4,11 @@ Each run uses its own initiator names, so it does not affect the cluster's sessi
 a run is interrupted, the next run removes the leftover LUNs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import AsyncIterator, Container, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import ClusterDefinition
@@ -113,11 +111,9 @@ def is_left_over(row: san_pb2.LunRow, logged_in: Container[str]) -> bool:
     return bool(row.initiators) and all(name.startswith(PREFIX) and name not in logged_in for name in row.initiators)
 
 
-RequestT = TypeVar("RequestT")
-ReplyT = TypeVar("ReplyT")
-
-
-async def _call(method: grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT], request: RequestT) -> ReplyT:
+async def _call[RequestT, ReplyT](
+    method: grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT], request: RequestT
+) -> ReplyT:
     result = await channels.unary(method, request, TIMEOUT_S)
     if result.reply is None:
         raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")

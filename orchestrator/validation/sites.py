@@ -4,8 +4,6 @@ The test uses the current votes and the total memory, so it finds only failures 
 each failure, and also finds VMs that stay down because of placement rules or the memory of single hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

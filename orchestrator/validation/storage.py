@@ -4,8 +4,6 @@ Each test starts and ends with a scratch disk that has no registrations. It repo
 if the status differs from the one that the SCSI standard requires.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

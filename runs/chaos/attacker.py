@@ -1,7 +1,5 @@
 """Plays rounds of attacks: inject, wait for the failover, repair, and wait until the lab is healthy."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ saved and replayed. An attack is *risky* if it takes away the array or a majorit
 running through that, although it must still lose no data.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -3,8 +3,6 @@
 `analysis.assess.chaos` computes these values. A run only reads them, so it needs no analysis of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

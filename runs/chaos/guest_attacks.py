@@ -1,7 +1,5 @@
 """Lists the attacks on the cluster that guests form, and orders them into a covering set. Performs no I/O."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterator, Sequence
 from itertools import product

@@ -1,7 +1,5 @@
 """What a chaos run needs of a lab. The simulator and a running lab both provide it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeAlias
 

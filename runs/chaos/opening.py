@@ -1,7 +1,5 @@
 """Opens a default chaos run with the failures that `hvc assess` has chosen, under the lab's own policies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

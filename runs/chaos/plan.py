@@ -1,7 +1,5 @@
 """Plans and plays the attacks of a chaos run, from a healthy lab to the end of its last round."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Sequence

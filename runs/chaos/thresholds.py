@@ -3,8 +3,6 @@
 After a few faults they would quarantine a node or leave a VM Failed, as designed, and the run could test nothing more.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Records the array's journal together with the places of the disks, which change during a run."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Records the changes in one cluster's condition."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from model.cluster.resources import ResourceDefinition

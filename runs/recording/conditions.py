@@ -1,7 +1,5 @@
 """Reads from a lab's state what decides whether a failover is owed, and how long it may take. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

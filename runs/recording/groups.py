@@ -1,7 +1,5 @@
 """Decides which groups of a cluster have a client, while groups are added, renamed and removed."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field

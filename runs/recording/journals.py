@@ -1,7 +1,5 @@
 """Converts what was read from a VM's disk into the values of a history."""
 
-from __future__ import annotations
-
 from model.storage.journal import Record
 from runs.verdict.records import StoredValue
 

@@ -1,7 +1,5 @@
 """How long a client waits. A lab's time scale changes neither limit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 REQUEST_S: Final = 5.0

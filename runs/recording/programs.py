@@ -4,8 +4,6 @@ A program that exits after a few seconds, again and again, is Online at almost e
 the program has passed a health check some time later.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

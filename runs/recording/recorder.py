@@ -3,8 +3,6 @@
 `orchestrator.recording` and `sim.history` add the clients and the evidence of their worlds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """Collects the faults of a run as the steps of a scenario, so that it can be replayed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from model.cluster.definition import ClusterDefinition

@@ -1,7 +1,5 @@
 """The faults that can be seen in the state of a lab in any world, whoever has caused them, each with its step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A restart violates it even between two observations. The handover of a live migration does not, even if it is observed.
 """
 
-from __future__ import annotations
-
 from model import operations as op
 from model.scenario.actions import Submit
 from model.scenario.scenario import Expectation, GroupObservation, Observation, ScenarioStep

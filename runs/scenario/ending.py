@@ -1,7 +1,5 @@
 """Records the end of a scenario's steps, and the lab's recovery from them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import chain
 from typing import Final

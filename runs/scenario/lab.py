@@ -1,7 +1,5 @@
 """What the scenario runner needs of a lab. The simulator and a running lab both provide it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Keeps the outcome of an earlier move from meeting an expectation about the move that a step has requested."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Fits a scenario's `[verdict]` to the lab in which it is about to run. Performs no I/O."""
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition
 from model.formats.wording import listed
 from model.lab.scenario_file import Scenario

@@ -1,7 +1,5 @@
 """Plays the steps of a scenario. `model.scenario` decides whether an observation meets an expectation."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """Checks the application in the guests: its data, its service, its leadership and its floating addresses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The application is a set to which each write adds a unique value, as in Jepsen's `checker/set`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass

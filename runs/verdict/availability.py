@@ -3,8 +3,6 @@
 A missed time limit is inconclusive if this machine's load can explain it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """Checks that the run did what it meant to: its faults, its scenario's steps and the user's commands."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.formats.counts import count

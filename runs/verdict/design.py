@@ -1,7 +1,5 @@
 """Checks the design: the failures that `hvc assess` has chosen, and the maintenance that a healthy lab must allow."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

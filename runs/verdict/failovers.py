@@ -4,8 +4,6 @@ A failover is owed while a group's host or that host's storage is lost, and the 
 debt ends when a client is served by another host, when the lost host returns, or when no failover is possible anymore.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import dataclass

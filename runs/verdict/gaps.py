@@ -1,7 +1,5 @@
 """Finds the gaps in service in a client's requests."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

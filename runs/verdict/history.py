@@ -1,7 +1,5 @@
 """A history, and its file: one JSON record per line, written as it happens."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Callable, Iterator

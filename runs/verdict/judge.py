@@ -1,7 +1,5 @@
 """Turns a history into a verdict: passed, failed or inconclusive."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

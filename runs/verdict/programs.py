@@ -1,7 +1,5 @@
 """Checks the user's programs in roles: that they keep running, and that the verify command has used them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Times are seconds on the recording machine's monotonic clock. A client is named after its VM or role.
 """
 
-from __future__ import annotations
-
 import time
 from enum import Enum
 from typing import Final, TypeAlias

@@ -1,7 +1,5 @@
 """Presents a verdict as text, as JSON data and as JUnit test cases."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict

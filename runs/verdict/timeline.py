@@ -1,7 +1,5 @@
 """Folds a history into its periods: faults, gaps and failovers. It keeps no command, fact or built-in request."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections import defaultdict

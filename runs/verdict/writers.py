@@ -1,7 +1,5 @@
 """Checks that no disk had two writers, by the rules in `model.history.invariants`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

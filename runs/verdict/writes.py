@@ -6,8 +6,6 @@ fencing token may decrease only on a restored disk, and each write must be at th
 The values are compared in a temporary database on disk, so memory does not grow with the length of a run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sqlite3

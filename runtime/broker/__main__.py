@@ -1,7 +1,5 @@
 """`hvc --module runtime.broker --port P --name A`: runs the broker of one heartbeat network."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

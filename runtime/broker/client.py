@@ -1,7 +1,5 @@
 """The MQTT client of the nodes and the switch."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How a lab process logs in to a heartbeat network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from runtime.security import access

@@ -7,8 +7,6 @@ it are dropped, and eventually it is disconnected.
 With credentials, a client needs the lab's token or a certificate, and may use only its topics in the access table.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -4,8 +4,6 @@ This module does no I/O and takes its random bytes from the caller. Responses ar
 messages never include a secret.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib
@@ -148,6 +146,6 @@ def _binary(text: str) -> bytes | None:
             data = base64.b64decode(text[2:], validate=True)
         else:
             return None
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         return None
     return data if 0 < len(data) <= MAX_BYTES else None

@@ -3,8 +3,6 @@
 Error messages never include a secret.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from .chap import ChapCredentials, Secrets

@@ -3,8 +3,6 @@
 `_RULES` has the target's rule for each key. An unknown key gets NotUnderstood, and an invalid value gets Reject.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final

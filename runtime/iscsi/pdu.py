@@ -3,8 +3,6 @@
 This module does no I/O. It checks lengths before buffering anything, and is the only place that verifies digests.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """A reusable buffer for incoming block data (decision 0061). This module does no I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 FIRST_BYTES: Final = 16 * 1024

@@ -1,7 +1,5 @@
 """Waits for a child process in the event loop, without a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess
@@ -30,7 +28,7 @@ class Child:
             return status
         try:
             fd = os.pidfd_open(self.pid)
-        except (OSError, AttributeError):  # Linux before 5.3, or a Python built for it, such as conda-forge's
+        except OSError, AttributeError:  # Linux before 5.3, or a Python built for it, such as conda-forge's
             while (status := self.reap()) is None:  # noqa: ASYNC110 - without a pidfd, polling is the only option
                 await asyncio.sleep(_POLL_S)
             return status

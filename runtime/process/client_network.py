@@ -5,8 +5,6 @@ their networks. So the members of `clients` share an alias, whose address shows 
 alias in VARIABLE. Without it, as for local processes and in a swarm, clients may take any route.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os
@@ -75,7 +73,7 @@ async def _resolve(name: str) -> list[IPv4Address]:
 def _look_up(name: str) -> list[IPv4Address]:
     try:
         found = socket.getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # with a long project name, the network's name is too long for DNS
+    except OSError, UnicodeError:  # with a long project name, the network's name is too long for DNS
         return []
     return [IPv4Address(address[0]) for *_, address in found]
 

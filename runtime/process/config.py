@@ -4,12 +4,10 @@
 as --force-quorum or --ready-fd, is a flag instead. A configuration holds no secret, only the names of files that do.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 from pathlib import Path
-from typing import Annotated, ClassVar, Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Annotated, ClassVar, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -180,9 +178,6 @@ class SwitchConfig(ProcessConfig, frozen=True, kw_only=True):
     """The folder of the certificates to renew when they are due."""
 
 
-_Config = TypeVar("_Config", bound=ProcessConfig)
-
-
 def encode(config: ProcessConfig) -> bytes:
     """Return the contents of a configuration's file."""
     return msgspec.json.format(msgspec.json.encode(config, enc_hook=os.fspath)) + b"\n"
@@ -193,7 +188,7 @@ def save(file: Path, config: ProcessConfig) -> None:
     durable_files.write(file, encode(config), power_loss_safe=False)
 
 
-def load(kind: type[_Config], file: Path) -> _Config:
+def load[Config: ProcessConfig](kind: type[Config], file: Path) -> Config:
     """Read a configuration. Raises BadConfig."""
     remedy = "`hvc up` and `docker compose up` write it when they start a lab"
     try:
@@ -210,7 +205,7 @@ def add_argument(parser: argparse.ArgumentParser, kind: type[ProcessConfig], *, 
     parser.add_argument(OPTION, type=Path, required=required, metavar="FILE", help=text)
 
 
-def from_arguments(kind: type[_Config], arguments: argparse.Namespace) -> _Config:
+def from_arguments[Config: ProcessConfig](kind: type[Config], arguments: argparse.Namespace) -> Config:
     """Return the configuration in --config, if any, with the flags that were given applied to it. Raises BadConfig.
 
     A flag sets the field that its `dest` names. Its default must be None, so that only the field has a default.

@@ -4,8 +4,6 @@ A server that is full closes its least recently used idle connection to make roo
 refuses the new connection only if all existing connections are busy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import resource
@@ -27,7 +25,7 @@ def raise_open_file_limit() -> int:
     if soft != resource.RLIM_INFINITY and soft < wanted:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-        except (ValueError, OSError):  # some kernels allow less than the hard limit that they report
+        except ValueError, OSError:  # some kernels allow less than the hard limit that they report
             return soft
     return wanted
 

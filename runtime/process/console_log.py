@@ -4,8 +4,6 @@ Each instance of a VM writes its own files, `console/VM/TOKEN.PART`, so a fenced
 its successor. A node keeps the newest MAX_PARTS files of each VM.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 As on a real network, frames are dropped if a buffer is full.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

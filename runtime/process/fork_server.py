@@ -7,8 +7,6 @@ A forked program becomes a direct child of the launcher: the server forks twice,
 launcher adopts the orphan (PR_SET_CHILD_SUBREAPER). This works only on Linux; elsewhere programs are started normally.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

@@ -3,8 +3,6 @@
 SIGCONT would not do. The node must stay frozen when its VM resumes or moves, and a thaw must not resume a paused VM.
 """
 
-from __future__ import annotations
-
 import signal
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Adds a connection limit, and replies after a half-close, to the protocol of any asyncio HTTP/1.1 server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """aiohttp servers that limit connections, time out idle ones, and still reply after a client half-closes its socket."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

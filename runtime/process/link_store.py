@@ -1,7 +1,5 @@
 """Where a process keeps its copy of the lab's link faults (decision 0056)."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import time

@@ -1,7 +1,5 @@
 """Finds out which Unix user is at the other end of a local connection, for sockets that have no file permissions."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Limits the size of log files. When a log reaches the limit, its contents are moved to `NAME.1`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

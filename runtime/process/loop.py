@@ -12,9 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, Literal, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Literal
 
 HANDLED = (signal.SIGTERM, signal.SIGINT)
 YOUNG_OBJECTS = 5_000
@@ -63,7 +61,7 @@ def install(*, hangup: bool = False) -> StopSignal:
     return stop
 
 
-async def until_stopped(stop: StopSignal, work: Coroutine[Any, Any, T], name: str = "work") -> T | None:
+async def until_stopped[T](stop: StopSignal, work: Coroutine[Any, Any, T], name: str = "work") -> T | None:
     """Run `work` and return its result. If a stop is requested first, cancel and await `work`, and return None.
 
     Exceptions from `work` propagate, even those raised during cancellation. Put the process's TaskGroup inside `work`,
@@ -108,7 +106,7 @@ def factory(loop: Loop) -> Callable[[], asyncio.AbstractEventLoop] | None:
     return uvloop.new_event_loop
 
 
-def run(main: Coroutine[Any, Any, T], loop: Loop = "auto") -> T:
+def run[T](main: Coroutine[Any, Any, T], loop: Loop = "auto") -> T:
     """Run `main` on a new loop and return its result, like `asyncio.run`.
 
     Objects loaded before this call live until the process exits, so they are excluded from garbage collection.

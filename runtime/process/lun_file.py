@@ -4,8 +4,6 @@ File systems limit the size of a file, even a sparse one: ext4 allows just under
 segments of SEGMENT_BYTES. The first segment is the file PATH, and the others are PATH.1, PATH.2 and so on.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -30,7 +30,7 @@ RANGE_VARIABLE = "HVC_PORT_RANGE"
 class PortBusy(OSError):
     """The port is already in use. `holder` is the listening process, if it could be identified."""
 
-    def __init__(self, address: str, port: int, holder: "Holder | None") -> None:
+    def __init__(self, address: str, port: int, holder: Holder | None) -> None:
         by = f"held by {holder}" if holder is not None else "held by an unknown process"
         super().__init__(f"{address}:{port} is busy: {by}")
         self.address = address

@@ -3,8 +3,6 @@
 A process is identified by its pid and its start time, so that a reused pid is never mistaken for it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Finds QEMU and the fastest accelerator that works on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
@@ -83,7 +81,7 @@ def has_sandbox() -> bool:
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=SANDBOX_TIMEOUT_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return True  # a busy machine must not switch the filter off
     return done.returncode == 0 or b"sandbox" not in done.stderr
 
@@ -116,7 +114,7 @@ def accelerator() -> str:
             done = subprocess.run(
                 command, stdin=subprocess.DEVNULL, capture_output=True, timeout=KVM_TIMEOUT_S, check=False
             )
-        except (OSError, subprocess.TimeoutExpired):
+        except OSError, subprocess.TimeoutExpired:
             return "tcg"
     return "kvm" if done.returncode == _EXIT_STATUS else "tcg"
 

@@ -99,7 +99,7 @@ class Announcement:
         self._reading, self.fd = os.pipe()
         os.set_blocking(self._reading, False)
 
-    def __enter__(self) -> "Announcement":
+    def __enter__(self) -> Announcement:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -160,7 +160,7 @@ class Announcement:
         return buffer.partition(b"\n")[0]
 
 
-def _wake(future: "asyncio.Future[None]") -> None:
+def _wake(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
 
@@ -173,7 +173,7 @@ def _parse(line: bytes, pid: int, name: str, log: Path | None) -> Ready:
         ports = {str(key): int(value) for key, value in document.get("ports", {}).items()}
         details = {str(key): str(value) for key, value in document.get("details", {}).items()}
         return Ready(int(document.get("pid", pid)), ports, details)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         text = line[:200].decode(errors="replace")
         raise NotReady(name, f"sent an invalid readiness line: {text}", None, tail(log)) from None
 

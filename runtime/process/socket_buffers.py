@@ -1,7 +1,5 @@
 """Sends block data without copying it more often than necessary (decision 0061)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Final

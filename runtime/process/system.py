@@ -1,7 +1,5 @@
 """The differences between Linux and macOS that psutil does not hide."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import functools

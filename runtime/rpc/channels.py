@@ -10,7 +10,7 @@ import functools
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 import grpc
 import grpc.aio
@@ -68,10 +68,6 @@ METHOD_KINDS: dict[tuple[bool, bool], str] = {
 }
 """The kinds of method, by whether the request and the response are streams."""
 
-RequestT = TypeVar("RequestT")
-ReplyT = TypeVar("ReplyT")
-StubT = TypeVar("StubT")
-
 
 class CallOutcome(enum.Enum):
     """The result of a call, classified by what the caller can conclude from it."""
@@ -110,7 +106,7 @@ _OUTCOMES: dict[grpc.StatusCode, CallOutcome] = {
 
 
 @dataclass(frozen=True, slots=True)
-class CallResult(Generic[ReplyT]):
+class CallResult[ReplyT]:
     """The result of one call. `reply` is set only if `outcome` is OK; `detail` is the error text from the peer or
     gRPC.
     """
@@ -168,8 +164,8 @@ class _TokenChannel:
         await self._plain.close()
 
 
-async def unary(
-    method: "grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT]", request: RequestT, deadline_s: float
+async def unary[RequestT, ReplyT](
+    method: grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT], request: RequestT, deadline_s: float
 ) -> CallResult[ReplyT]:
     """Call a unary method of a generated stub. Raises only if the calling task is cancelled."""
     try:
@@ -183,7 +179,7 @@ async def unary(
         return CallResult(CallOutcome.UNAVAILABLE, None, "the channel was closed")
 
 
-class PeerClient(Generic[StubT]):
+class PeerClient[StubT]:
     """A long-lived client for one peer. It replaces its channel whenever RENEW_AFTER_S passes without a reply.
 
     `stub` builds a stub from a channel, and `server` is as for `channel`. Close the client with `await caller.close()`.
@@ -200,9 +196,9 @@ class PeerClient(Generic[StubT]):
         self._channel = channel(address, port, server)
         self._stub = stub(self._channel)
 
-    async def unary(
+    async def unary[RequestT, ReplyT](
         self,
-        method: "Callable[[StubT], grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT]]",
+        method: Callable[[StubT], grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT]],
         request: RequestT,
         deadline_s: float,
     ) -> CallResult[ReplyT]:

@@ -1,7 +1,5 @@
 """Enforces the access table on a gRPC server. A refused call is logged and never reaches its servicer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Converts operations to and from protobuf. `make generate` writes their messages from the same definitions."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 
@@ -34,7 +32,7 @@ def from_proto(proto: operations_pb2.Operation) -> Operation:
         if field.type is dict:
             try:
                 values[field.name] = {entry.name: json.loads(entry.json) for entry in value}
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 raise usage(f"a value in {field.name} is not JSON") from None
         elif field.type is tuple or message.HasField(field.name):
             values[field.name] = tuple(value) if field.type is tuple else value

@@ -8,18 +8,14 @@ nested message, and an enum is sent by name. A `ProtoRule` replaces that default
     report = converter.decode(Report, message)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import Enum
 from functools import partial
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from model.formats.field_types import FieldType, field_types
 from model.values import is_record
-
-T = TypeVar("T")
 
 
 class ProtoRule(NamedTuple):
@@ -56,7 +52,7 @@ class ProtoConverter:
                 arguments[name] = value if encode is None else encode(value)
         return arguments
 
-    def decode(self, kind: type[T], message: Any) -> T:
+    def decode[T](self, kind: type[T], message: Any) -> T:
         """Return the record in a message. Raises KeyError for an unknown enum member, and whatever a rule raises."""
         values: list[Any] = []
         for name, is_optional, _, decode in self._plan(kind):

@@ -1,7 +1,5 @@
 """Converts a node's view to and from protobuf. `make generate` writes the messages from the same classes."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

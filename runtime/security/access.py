@@ -5,8 +5,6 @@ listed are refused. In a secure lab, the caller's certificate determines its rol
 grants everything that the table lists.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -7,8 +7,6 @@ The HTTP API uses the owner's credentials: `Credentials.http_token` gives the ow
 secure lab `Credentials.console_file` and `Credentials.ca_file` are for HTTPS.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -3,8 +3,6 @@
 `cryptography` is slow to load, so import this module only to issue a certificate or to check an unknown one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -64,7 +62,7 @@ def validity(bundle: bytes, ca: bytes, name: str) -> tuple[datetime, datetime]:
     try:
         key = serialization.load_pem_private_key(bundle, None)
         certificate, issuer = x509.load_pem_x509_certificate(bundle), x509.load_pem_x509_certificate(ca)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise ValueError("it must contain an unencrypted private key and a certificate in PEM format") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
         raise ValueError("its key must be an ECDSA P-256 key; gRPC completes no handshake with some other types")
@@ -74,7 +72,7 @@ def validity(bundle: bytes, ca: bytes, name: str) -> tuple[datetime, datetime]:
         raise ValueError(f"its common name must be {name}")
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         raise ValueError("it was not issued by this lab's CA") from None
     both = (certificate, issuer)
     return max(certificate.not_valid_before_utc for certificate in both), min(

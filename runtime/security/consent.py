@@ -5,8 +5,6 @@ properties concerned, so it holds for nothing else. No operation, API route or d
 It ends when the resource's script changes, or when the owner withdraws it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

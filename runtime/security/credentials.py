@@ -7,8 +7,6 @@ A lab process has one identity, which it sets with `adopt_or_exit`. Its servers 
 A command may control several labs, so it passes the owner's credentials explicitly.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import hashlib

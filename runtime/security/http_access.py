@@ -4,8 +4,6 @@ Every lab has one token for the owner and one for viewers. This part loads all o
 servers import it.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Translates the access table into Mosquitto's password file, ACL file and listener options."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from pathlib import Path

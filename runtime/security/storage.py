@@ -4,8 +4,6 @@ Each node has its own CHAP secret. To have its I/O redirected, a node gives the 
 from that secret and valid only for the port that goes through that peer.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.storage.scsi import RELAY_PREFIX

@@ -3,8 +3,6 @@
 Source: Azure Storage REST API, "Authorize with Shared Key", version 2015-02-21 and later.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac
@@ -54,7 +52,7 @@ def admits(account: BlobAccount, method: str, url: str, headers: Mapping[str, st
     name, _, signature = credentials.partition(":")
     try:
         age = abs((now - parsedate_to_datetime(lower.get("x-ms-date", ""))).total_seconds())
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
     expected = _signature(account, method, url, headers).encode()
     known = scheme == SCHEME and name == account.name and age <= CLOCK_SKEW_S

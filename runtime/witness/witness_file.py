@@ -4,8 +4,6 @@ A request returns only after its change is on disk. In a shared directory, the l
 after the write. Each file stores its own version number, so a version is never reused.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import time

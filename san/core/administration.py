@@ -3,8 +3,6 @@
 Each request gets exactly one reply, and a refused request changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import assert_never
 

@@ -7,8 +7,6 @@ Commands run to completion one at a time, so each is atomic. This includes COMPA
 completes the command's read before delivering any other event.
 """
 
-from __future__ import annotations
-
 from typing import Final, assert_never
 
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId

@@ -1,7 +1,5 @@
 """Limits and range checks for SCSI commands, and the command names used in the journal."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES

@@ -4,8 +4,6 @@ The driver passes events to `Array.handle` one at a time, and performs the retur
 barrier: the image must be durable before any later effect is visible outside the process.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TypeAlias
 

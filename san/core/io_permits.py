@@ -4,8 +4,6 @@ A permit gives the result that `Array.handle` would give for every READ and WRIT
 `Array.revision` changes (decision 0020). All other commands go through `Array.handle`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 Nothing here changes blocks or persistent reservations. `array` decides whether a command may run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.vocabulary import LunId

@@ -3,8 +3,6 @@
 Commands run one at a time. A command that reads before it writes gets the result of its read before any other event.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import BLOCK_BYTES, Instant
 from model.storage.scsi import (
     GOOD,

@@ -8,8 +8,6 @@ The access rules follow SPC-4 tables 65 and 66, and SBC-3 table 13. Each command
 a rank. The reservation type determines the rank that each access class requires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum
 from typing import Final

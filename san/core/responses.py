@@ -1,7 +1,5 @@
 """The core's session state, and helpers that build responses and journal entries."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Instant
 from model.storage.scsi import DeviceCommand, Nexus, PersistentReserveOut, Result, Status
 

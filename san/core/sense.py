@@ -3,8 +3,6 @@
 Source: SPC-4 annex F (ASC and ASCQ assignments).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.storage.scsi import Result, Sense, SenseKey, Status

@@ -1,7 +1,5 @@
 """Pending unit attentions per I_T nexus (SAM-4 5.14). Each is reported once; `array` decides by which command."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from model.cluster.vocabulary import LunId

@@ -5,8 +5,6 @@ socket once `closing` holds a reason. Each session has one connection and uses e
 error ends the session. The command window and `MAX_BUFFERED` bound the memory used per initiator.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

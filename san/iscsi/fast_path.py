@@ -4,8 +4,6 @@ The fast path is only an optimization. It stops at any unusual command, and `con
 produce identical output, which `tests/san/iscsi/test_fast_path.py` verifies.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final, Protocol

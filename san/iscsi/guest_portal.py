@@ -1,7 +1,5 @@
 """The GuestPortal gRPC service, through which the virtual switch passes the iSCSI connections of guests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
@@ -72,7 +70,7 @@ class GuestPortal(network_pb2_grpc.GuestPortalServicer):
 
 async def carry(
     connection: TcpConnection, requests: AsyncIterator[network_pb2.PortalData]
-) -> AsyncGenerator[network_pb2.PortalData, None]:
+) -> AsyncGenerator[network_pb2.PortalData]:
     """Pass a stream to a connection, and yield its replies. A socket pair gives it the flow control of any other."""
     ours, theirs = socket.socketpair()
     reader, writer = await asyncio.open_unix_connection(sock=ours)

@@ -1,7 +1,5 @@
 """The interface that iSCSI connections need from the array. `portal` implements it."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Protocol
 

@@ -3,8 +3,6 @@
 This module does no I/O. Pass each request to `TargetLogin.handle` until `done` or `failed` is set.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -3,8 +3,6 @@
 Such a session logs in like any other, with the node's CHAP secret.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Final

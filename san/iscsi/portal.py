@@ -6,8 +6,6 @@ All targets share the same portals. A target exposes all LUNs or a subset; other
 regardless of masking. Each target has its own portal group tags, because the tag is part of an I_T nexus's name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

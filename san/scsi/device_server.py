@@ -4,8 +4,6 @@
 state kept here is the copy status in `extended_copy`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeAlias
 

@@ -4,8 +4,6 @@ A copy runs as reads and writes of the requesting nexus, so LUN masks and reserv
 finished copy is kept until RECEIVE COPY STATUS reads it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ One table drives dispatch, the check of reserved bits and REPORT SUPPORTED OPERA
 an exception; the error is returned as a `Result` with sense data.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Encodes the core's typed results as parameter data and sense data, in the layouts of SPC-4 and SBC-3."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Final

@@ -10,8 +10,6 @@ response until then. The array refuses to open a damaged or inconsistent directo
     <directory>/lock            locked while an array uses the directory
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

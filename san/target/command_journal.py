@@ -14,8 +14,6 @@ identical for most writes and serialized only once. The format byte selects the 
 the CRC-32 of the `SanJournalRow` plus the sum of the fixed fields, which is cheaper and still detects a lost page.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import struct

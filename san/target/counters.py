@@ -5,8 +5,6 @@ duration is applied to all commands since the previous timed batch. This reduces
 counts every command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final
 

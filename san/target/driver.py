@@ -7,8 +7,6 @@ bypass the inbox: they call `execute` and must call `commit` before responding.
 A backing store failure ends the process, because a failed flush may have lost acknowledged data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter, deque

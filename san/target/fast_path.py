@@ -4,8 +4,6 @@ A fast path is invalid once its `revision` differs from the core's, and the call
 the normal path, writes are durable after the target's next `commit`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, Instant, LunId

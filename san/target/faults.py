@@ -3,8 +3,6 @@
 This module only stores the faults; `driver` and `services` apply them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

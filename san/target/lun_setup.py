@@ -1,7 +1,5 @@
 """Applies the configured LUNs and masks when the array starts. It never deletes a LUN."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """An append-only, memory-mapped file for the command journal."""
 
-from __future__ import annotations
-
 import mmap
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ Serves until it is stopped or a disk operation fails. Exit status: 0 after a gra
 unusable directory, 3 if the port is in use, 4 after a disk error.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -3,8 +3,6 @@
 Invalid requests are refused. A disk error ends the process, because stored data may have been lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from typing import Final, TypeAlias

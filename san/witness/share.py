@@ -3,8 +3,6 @@
 A request returns only after its change is on disk. Each file contains its version, so versions are never reused.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ Only an operator's request deletes anything. What a database forgets, through fo
 After each change to a catalog, the LUN is read as `hvc lun ls` reads it. `sectors` checks the disks' contents.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -6,8 +6,6 @@
 - A saved state is valid only until a guest runs on the disks again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

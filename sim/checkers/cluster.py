@@ -4,8 +4,6 @@ A violation raises `InvariantViolation` with the seed and the time; no node can 
 invariants of whole machines: no VMs run without quorum, and the cluster recovers once faults are repaired.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import WitnessResource

@@ -4,8 +4,6 @@ Raft's invariants hold only within a force epoch. Forcing quorum starts a new lo
 entries committed by another partition are not part of it. Wiped hosts found a log that has no earlier entries.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.force_epochs import epoch_of

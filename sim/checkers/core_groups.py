@@ -1,7 +1,5 @@
 """Checks that the stored record of Cluster Group is true once a cluster has recovered."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Checks that the cluster database is consistent. This deliberately shares no code with the handlers of requests."""
 
-from __future__ import annotations
-
 import re
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping

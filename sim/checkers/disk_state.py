@@ -1,7 +1,5 @@
 """The checkers' model of a virtual disk: plain maps of sectors, without layers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 The checks use the commands that the array executed, the replies that guests and clients got, and the committed log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 

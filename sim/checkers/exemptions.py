@@ -11,8 +11,6 @@ counts, and `tests/sim/exemptions/` shows for each exemption that a similar, wro
 The model is TigerBeetle's coverage marks (`src/testing/marks.zig`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from enum import Enum, unique
 from functools import cached_property

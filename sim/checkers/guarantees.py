@@ -3,8 +3,6 @@
 A violation becomes a second leader only if a fault hits within a round trip, so the cause is checked by itself.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.vocabulary import US_PER_MS, Instant

@@ -1,7 +1,5 @@
 """Checks that no VM starts on a host that lacks its switch, its files or the processors that it needs."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import FIRST_DRIVE, NodeDefinition, Role

@@ -4,8 +4,6 @@ The client's acknowledged writes are the reference. Health does not see them: it
 client check, as in a running lab.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S

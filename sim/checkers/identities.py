@@ -1,7 +1,5 @@
 """Checks that no VM, volume or disk has the identity of a removed one, and that a volume keeps a folder of its own."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from .exemptions import ExcusingWorld, Exemption

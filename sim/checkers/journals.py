@@ -1,7 +1,5 @@
 """Checks that each journal is one unbroken chain that contains every acknowledged record."""
 
-from __future__ import annotations
-
 from model.storage.journal import Record, decode, follow_problem, genesis, lba_of, tail_after
 
 from .disk_state import CheckedDisk

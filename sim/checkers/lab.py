@@ -6,8 +6,6 @@
   between them, even in one direction only.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.force_epochs import epoch_of

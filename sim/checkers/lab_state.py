@@ -1,7 +1,5 @@
 """Collects the state of a simulated lab for `model.status.health`, using the same views that real nodes report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

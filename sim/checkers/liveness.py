@@ -6,8 +6,6 @@
 - `WitnessReleaseChecker`: a follower releases the witness so that its leader can take it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 

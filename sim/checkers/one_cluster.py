@@ -4,8 +4,6 @@ The checker follows the commands and the replies, not the database's own record.
 apply the same commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from model import operations as op

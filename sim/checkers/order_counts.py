@@ -1,7 +1,5 @@
 """Counts the orders on virtual disks by what happened to them, so that a campaign can show what it has covered."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.vocabulary import FencingToken

@@ -1,7 +1,5 @@
 """Checks the pre-vote phase of elections. The votes that follow are checked in `raft`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId

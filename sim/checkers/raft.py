@@ -4,8 +4,6 @@ The checks read saved state and messages. Of a node's memory, they read only wha
 frozen in the middle of an event can record a fact late, so no check relies on a fact's timestamp alone.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import initial_store_id

@@ -7,8 +7,6 @@
 - All replies to a request agree with each other and with its record, unless two force epochs could decide it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final

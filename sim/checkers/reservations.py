@@ -3,8 +3,6 @@
 Step numbers refer to the reservation procedure in docs/explanation/fencing.md.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.definition import initiator_name

@@ -8,8 +8,6 @@ A node may apply several entries in one event, and act on each. Its calls are se
 that does not fit the last entry waits until it can be compared with the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

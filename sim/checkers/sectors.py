@@ -9,8 +9,6 @@
 `reservations` and `volumes` check that this instance is the newest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks that VMs are paused exactly while their volume is full, and that the cluster learns how their disks grow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -3,8 +3,6 @@
 The times come from the simulated paths, not from what the nodes report.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.vocabulary import US_PER_S

@@ -3,8 +3,6 @@
 Of the disk layer, this uses only the addresses in a `LayerTree`. It follows parents and reads bitmaps by itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Only saved state is read, because the survivors may have to restart from it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of

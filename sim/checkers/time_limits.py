@@ -4,8 +4,6 @@ Nodes apply a change of timing at different times, and a wait may have begun und
 uses the longest values that any node has had since the situation began. Without a change, those are the lab's own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Checks that a VM writes to a shared volume only while its node may use the volume, and waits no longer than that."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 

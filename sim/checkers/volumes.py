@@ -3,8 +3,6 @@
 The contents of the blocks are checked in `sectors`. Registrations are checked against the node's own database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Checks voter set changes: each affects one voter, only one is pending, and no voter is removed for being slow."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.cluster.core_groups import WITNESS

@@ -4,8 +4,6 @@ The checkers read the LUN of a disk witness, or the file of a file share or clou
 winning arbitration. The database image on a disk witness must also be complete.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import TYPE_CHECKING, ClassVar, Protocol

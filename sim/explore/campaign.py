@@ -4,8 +4,6 @@ Each result is written to the journal as it arrives, so an interrupted campaign 
 are run again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import hashlib

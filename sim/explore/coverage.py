@@ -3,8 +3,6 @@
 The counts do not depend on the order of seeds, so any number of workers produces the same table.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The results are the same as with local processes. The scheduler reassigns the se
 killing workers is reported.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError

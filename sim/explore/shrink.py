@@ -6,13 +6,10 @@ Zeller and Hildebrandt 2002). It never adds faults. The result can be saved as a
 For a nested history, only faults are removed, and the result is not saved as a scenario.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from math import ceil
-from typing import TypeVar
 
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
@@ -36,7 +33,6 @@ SEEDS_TRIED = 3
 """The number of seeds to try for a smaller lab, because its random delays differ from those of the original."""
 SETTLE_US = 2 * US_PER_S
 
-T = TypeVar("T")
 Progress = Callable[[str], None]
 
 
@@ -67,7 +63,7 @@ def kind_of(broken: str) -> str:
     return " ".join(re.sub(r"[\d.:]+", "#", message).split()[:6])
 
 
-def _remove_chunks(current: Callable[[], tuple[T, ...]], attempt: Callable[[tuple[T, ...]], bool]) -> None:
+def _remove_chunks[T](current: Callable[[], tuple[T, ...]], attempt: Callable[[tuple[T, ...]], bool]) -> None:
     """Try removing halves, quarters and finally single items. `attempt` returns True if it adopted the candidate."""
     parts = 2
     while items := current():

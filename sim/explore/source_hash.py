@@ -1,7 +1,5 @@
 """Hashes of the source code, so that a campaign never mixes results from different versions."""
 
-from __future__ import annotations
-
 import hashlib
 from functools import cache
 from pathlib import Path

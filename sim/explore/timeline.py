@@ -1,7 +1,5 @@
 """Formats a history as a readable timeline of faults and cluster decisions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from model.cluster.definition import ClusterDefinition

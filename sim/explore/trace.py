@@ -3,8 +3,6 @@
 A trace lists every fact in time order, followed by the verdict. It does not depend on the machine that produced it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 

@@ -1,15 +1,11 @@
 """The random choices with which a fault's definition draws it for a campaign."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.scenario.targets import HOLDER, LEADER, OWNER_OF
-
-_T = TypeVar("_T")
 
 ROLE_TARGETS: Final = 0.25
 """Fraction of faults that target a role (leader, VM owner, witness holder) instead of a named node."""
@@ -23,7 +19,7 @@ class SeededChance:
         self._random = source
         self._vms = [group.name for group in cluster.groups if not group.resources]
 
-    def choice(self, items: Sequence[_T]) -> _T:
+    def choice[T](self, items: Sequence[T]) -> T:
         return self._random.choice(items)
 
     def happens(self, probability: float) -> bool:

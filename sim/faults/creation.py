@@ -1,7 +1,5 @@
 """Draws the work of operators who create, use and remove clusters, with faults in the middle of each step."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias

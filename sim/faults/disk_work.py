@@ -3,8 +3,6 @@
 An order takes milliseconds, so independent faults would rarely meet one. These follow the request closely.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Generates hosts that differ, and changes to switches and to the hardware of VMs that race with moves."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Final

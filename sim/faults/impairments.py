@@ -1,7 +1,5 @@
 """Draws slow and lossy links for campaigns."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

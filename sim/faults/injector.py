@@ -5,8 +5,6 @@ scenario files decide which faults occur and when. Rules that also apply to real
 `model.scenario.injection`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -5,8 +5,6 @@ within a run of a few minutes. Optional features use separate random streams, so
 rest of a seed's lab.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from dataclasses import dataclass

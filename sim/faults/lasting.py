@@ -1,7 +1,5 @@
 """Reads the faults that are in force in a simulated world, to tell whether one more changes anything."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.scenario.targets import ARRAY

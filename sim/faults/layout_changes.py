@@ -1,7 +1,5 @@
 """Generates the requests of an operator who adds, removes and moves VMs and disks, from their own random stream."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final, TypeAlias

@@ -6,8 +6,6 @@ small, so that the operations collide. Some bursts are duplicated by the network
 A seed uses either all operations or a related few, which then meet more often (Groce and others, "Swarm Testing").
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Prepares an operation on the simulated array, by the steps of `model.operations.preparation`."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import TYPE_CHECKING
 

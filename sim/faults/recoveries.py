@@ -3,8 +3,6 @@
 Either every host is wiped and a new cluster takes the LUNs, or a volume leaves the cluster with its files and returns.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Sends operations to simulated nodes: once, or as a client that repeats a request until it knows the result."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final

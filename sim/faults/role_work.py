@@ -1,7 +1,5 @@
 """Generates the requests of an operator who adds, changes and removes roles, from their own random stream."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

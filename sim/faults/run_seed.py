@@ -3,8 +3,6 @@
 A lab, a seed and a list of faults fully determine the verdict, whether the faults were generated or read from a file.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 import traceback

@@ -7,8 +7,6 @@ Optional fault families (random operations, forced quorum, unplugged cables, rac
 random streams, so that they do not change the rest of a seed's schedule.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

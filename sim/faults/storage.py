@@ -1,7 +1,5 @@
 """Generates checkpoint operations and full volumes for a seed, from their own random stream."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Generates changes of the cluster's timing, and faults that interrupt them. They have their own random stream."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ overtaken, says nothing about the service. So it is recorded as abandoned. If a 
 client has given up, that is recorded too, and the write must not be lost.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Records one simulated cluster: its condition, its facts, its array's journal and what its disks hold."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from model.cluster.definition import VirtualDisk

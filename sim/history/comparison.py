@@ -1,7 +1,5 @@
 """Compares the verdict on a seed's history with that of the checkers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

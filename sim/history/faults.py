@@ -1,7 +1,5 @@
 """Lists the faults that show in the state of a simulated cluster, as the watcher of a running lab does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.scenario.faults import FaultImpact, FreezeProcess, HoldPath, KillProcess

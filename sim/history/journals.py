@@ -1,7 +1,5 @@
 """Reads a VM's journal from the simulated array's media, as the disk's next owner would find it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

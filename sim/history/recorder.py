@@ -7,8 +7,6 @@ await recorder.finish()
 verdict = await recorder.verdict()
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Hosts and VMs behave as in any other lab. A guest node sees its host only throug
 stops.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition

@@ -3,8 +3,6 @@
 Guest nodes and their VMs are named G1, G2 and so on. The guest cluster's groups are named S1, S2 and so on.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ Its store is on the VM's disk, so the effects after a `Save` wait until that wri
 A stale node is the old copy of a guest node: it still exists on a frozen or isolated host after its VM has failed over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

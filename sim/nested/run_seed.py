@@ -1,7 +1,5 @@
 """Runs one nested seed: injects faults into both clusters, repairs everything, and checks that both recover."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ Each cluster has its own checker. This module checks the only invariant that spa
 after its VM has booted elsewhere.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition

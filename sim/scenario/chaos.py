@@ -1,7 +1,5 @@
 """Plays a chaos run in virtual time, with the attacks, the rounds and the verdict of `hvc chaos`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from threading import Event
 

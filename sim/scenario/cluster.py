@@ -3,8 +3,6 @@
 `model.scenario` decides whether an observation meets an expectation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.definition import ClusterDefinition, initiator_name

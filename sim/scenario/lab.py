@@ -1,7 +1,5 @@
 """A simulated lab as the scenario runner uses it. Times are virtual seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from itertools import chain

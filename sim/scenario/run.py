@@ -4,8 +4,6 @@
 multiplied by the lab's time scale.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

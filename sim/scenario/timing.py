@@ -6,8 +6,6 @@ written and as the real lab has played them. Both times, it starts with the real
 nodes, so that only the timing can make the two differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final

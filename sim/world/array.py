@@ -4,8 +4,6 @@ Each path is an ordered stream. When a session breaks, its outstanding commands 
 same nexus makes the array drop commands still in flight on the old session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar
 

@@ -3,8 +3,6 @@
 Nothing in a world depends on what its `Watcher` does.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The simulated lab's table of link faults. It follows the same rules as that of a running lab (decision 0056)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.vocabulary import NodeId

@@ -1,7 +1,5 @@
 """The impaired links of a simulated lab."""
 
-from __future__ import annotations
-
 import math
 
 from model.cluster.vocabulary import NodeId

@@ -4,8 +4,6 @@ The node's I/O-free state machine (core) returns effects. The simulated machine 
 freeze before any of them. Only state written by `Save` effects survives a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The contents of a simulated LUN. Only written blocks use memory, so a LUN can have any size."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES

@@ -4,8 +4,6 @@ A chunk is transferred only while both machines and the links between them are u
 second, or if its route goes down. A slow link only makes it slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Messages can be lost, delayed, duplicated or reordered. A cut applies to one lin
 messages already in flight. A dead broker stands for a failed switch, so its network carries nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId

@@ -3,8 +3,6 @@
 Like a file system, it never has two requests outstanding for the same sector. No two sectors that it writes are alike.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ A redirected path adds a cluster network and the carrier's process to a normal p
 and forwards them in order whenever it resumes. If the carrier dies, both ends lose the session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, ClassVar
 

@@ -4,8 +4,6 @@ Each call completes once, after a random delay, unless the monitor dies first. D
 handled by the node core.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.resources import EntryPoint

@@ -4,8 +4,6 @@ Time advances only between events. Events due at the same instant run in the ord
 comes from one seeded generator.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from heapq import heappop, heappush

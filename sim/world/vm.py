@@ -4,8 +4,6 @@ A VM executes its guest's effects in order. A VM that has been removed from its 
 For each write of its client, a VM also overwrites sectors on all its disks that hold no journal.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field

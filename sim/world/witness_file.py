@@ -5,8 +5,6 @@ crash. Each request gets exactly one reply. After a timeout the reply is UNKNOWN
 may be executed later.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

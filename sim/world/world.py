@@ -1,7 +1,5 @@
 """Assembles a simulated lab from its machines, networks, array, witness and clients."""
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
 from node.core.database.bootstrap import founded

@@ -1,7 +1,5 @@
 """Reads and runs the examples in the docstrings of the Python client and of the Chaos Toolkit extension."""
 
-from __future__ import annotations
-
 import asyncio
 import doctest
 import inspect

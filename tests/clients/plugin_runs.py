@@ -1,7 +1,5 @@
 """Runs pytest with the client's plugin in a separate process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The example playbook, run by `ansible-playbook` against a lab."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Chaos Toolkit extension, run through the `chaos` command."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

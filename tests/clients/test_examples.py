@@ -1,7 +1,5 @@
 """The docstrings of the Python client, the pytest plugin and the Chaos Toolkit extension: complete, and true."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import re

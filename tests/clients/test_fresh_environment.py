@@ -1,7 +1,5 @@
 """The two wheels, installed in a new environment and used from a project with modules named like ours."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """`hvcluster_client` against real labs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

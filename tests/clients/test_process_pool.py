@@ -1,7 +1,5 @@
 """The `cluster` fixture runs one lab after another in the same `hvc serve`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

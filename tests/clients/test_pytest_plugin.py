@@ -1,7 +1,5 @@
 """The pytest plugin, tested by running pytest on sample test files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A real VM as the Python client, the HTTP API and PowerShell show it."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Watches and chaos runs through the client, and fixtures that attach to a running lab."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

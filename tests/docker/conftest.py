@@ -1,7 +1,5 @@
 """The image that the Docker tests run."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

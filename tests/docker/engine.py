@@ -1,7 +1,5 @@
 """Helpers for tests that need a Docker engine."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 The argument is a folder from which pywinrm and pypsrp can be imported.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`hvc chaos --client`, with default options, finds published losses in real programs, and passes their cures."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

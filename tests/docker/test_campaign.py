@@ -1,7 +1,5 @@
 """compose/campaign.yaml: a simulator campaign on two workers, one of which is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

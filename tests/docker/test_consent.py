@@ -1,7 +1,5 @@
 """Consent in a compose project whose script only the host's container has."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -6,8 +6,6 @@ a developer's lab. A command must succeed, unless its comment is `# fails`.
 To refresh a page, copy from the full transcript, which pytest prints after a failure or with `-rP`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

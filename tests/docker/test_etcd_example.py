@@ -1,7 +1,5 @@
 """The guest cluster in examples/etcd, on processes and in containers. HVC_CHAOS_MINUTES shortens the faults."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -3,8 +3,6 @@
 The wheel builds the image unless HVC_IMAGE names one. HVC_CHAOS_MINUTES shortens a trial run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """The shortest run of compose.yaml that shows a failover: only the cluster's own services, and one kill."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Each part of compose.yaml is killed or disconnected. The log names the cause and the effect, as the console does."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

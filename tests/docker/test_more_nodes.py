@@ -1,7 +1,5 @@
 """A generated project with a fourth node, and a second VM that is only in the lab file."""
 
-from __future__ import annotations
-
 import asyncio
 import filecmp
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The tests share one lab, and the last two leave it damaged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Each container and network of the cluster has an effect, and plain Docker commands repair it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -61,7 +59,7 @@ class RunningProject:
             url, timeout = f"http://127.0.0.1:{self.port}/", aiohttp.ClientTimeout(total=10)
             async with aiohttp.request("GET", url, timeout=timeout) as response:
                 return {"status": response.status, **await response.json()}
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return {"status": 0}
 
     async def until_served(self, by: Callable[[str], bool] = bool) -> dict[str, Any]:

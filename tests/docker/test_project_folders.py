@@ -1,7 +1,5 @@
 """A compose project belongs to its lab file, also when only its volumes remain."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A real VM in containers, through a live migration and `docker kill`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

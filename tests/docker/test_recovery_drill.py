@@ -1,7 +1,5 @@
 """The drill of the guide to disaster recovery that runs in containers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """In containers, an edit and its revert keep the data of a real VM and of a guest cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Needs a Docker engine and compose v2. The image is built unless HVC_IMAGE names one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

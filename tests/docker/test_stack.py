@@ -1,7 +1,5 @@
 """compose/stack.yaml: the lab as a Docker Swarm stack, on a single engine. `make bench NAME=swarm` uses three."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A compose project that an earlier commit has made is upgraded, or stays with that commit."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

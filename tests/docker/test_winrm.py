@@ -1,7 +1,5 @@
 """WinRM in containers: the compose profile, and restarts that would reach the machine if their guard were broken."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

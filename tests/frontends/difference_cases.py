@@ -1,7 +1,5 @@
 """Operations whose outcome differs from that on Windows Server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from model.cluster.vocabulary import FencingToken, NodeId

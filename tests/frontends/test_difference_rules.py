@@ -1,7 +1,5 @@
 """The differences whose state is too brief or too slow to reach for the scripts in tests/clients/powershell."""
 
-from __future__ import annotations
-
 import pytest
 
 from frontends.api.live.actions import ACTIONS

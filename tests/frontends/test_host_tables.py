@@ -1,7 +1,5 @@
 """The tables that describe a host, on a snapshot that is written by hand."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast

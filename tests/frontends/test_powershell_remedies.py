@@ -1,7 +1,5 @@
 """An error in PowerShell suggests cmdlets, and no command or option of `hvc`."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rewording a reason or a refusal changes nothing but that text. The facts and replies come from the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 

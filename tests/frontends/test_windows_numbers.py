@@ -1,7 +1,5 @@
 """The numbers of the Windows objects are those of the real module's enums."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

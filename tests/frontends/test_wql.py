@@ -1,7 +1,5 @@
 """The WQL parser."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

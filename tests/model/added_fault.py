@@ -1,7 +1,5 @@
 """A fault that the product lacks, written as CONTRIBUTING.md says. Import it before the rest of the product."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.cluster.definition import ClusterDefinition

@@ -1,7 +1,5 @@
 """Builds voters and electorates."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
 from model.cluster.votes import Electorate, Voter
 from model.values import field_names, replace

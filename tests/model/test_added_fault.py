@@ -1,7 +1,5 @@
 """A fault whose mechanism exists needs only its definition. Each test adds it in a process of its own."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

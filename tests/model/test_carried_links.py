@@ -1,7 +1,5 @@
 """The links that lie on cluster networks, from the lab file to the faults that follow."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NodeId

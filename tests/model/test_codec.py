@@ -1,7 +1,5 @@
 """Canonical JSON: valid values round-trip, and all other input raises Malformed."""
 
-from __future__ import annotations
-
 import json
 from typing import get_args, get_type_hints
 

@@ -1,7 +1,5 @@
 """A torn, damaged or hostile LUN gives its last committed state or a clear error, and never looks empty."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Parsing, formatting and evaluation of dependency expressions."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

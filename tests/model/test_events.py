@@ -1,7 +1,5 @@
 """Windows event ids and log levels of facts."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.history.event_ids import EVENTS, EventChannel, Level, event_of, level_of

@@ -1,7 +1,5 @@
 """What a fault of a site or rack does to the nodes, the witness and the array."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, NodeDefinition

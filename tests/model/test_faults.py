@@ -1,7 +1,5 @@
 """A fault's step, command and API route come from its definition, and arrive as the same value."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """What an impaired link does to messages."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

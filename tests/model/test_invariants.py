@@ -1,7 +1,5 @@
 """The invariant checks for the histories of real labs."""
 
-from __future__ import annotations
-
 from model.cluster.force_epochs import first_fencing_token
 from model.cluster.vocabulary import SPARE, FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import (

@@ -1,7 +1,5 @@
 """The journal detects lost, modified and reordered records."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

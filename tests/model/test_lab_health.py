@@ -1,7 +1,5 @@
 """Health conditions that are too brief to observe in a running lab."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource

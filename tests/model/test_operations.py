@@ -1,7 +1,5 @@
 """Every operation is offered by every front end, and arrives as the value that it was."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

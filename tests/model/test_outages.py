@@ -1,7 +1,5 @@
 """The fold of facts into outages, for orders of arrival that a simulation does not produce."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk

@@ -1,7 +1,5 @@
 """Validation of policies, affinity rules and group sets, and their effect on placement."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Defaults, validation and scaling of cluster properties."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import pytest

@@ -1,7 +1,5 @@
 """Every entry point accepts and refuses the same values of a VM's setting, and stores the same value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

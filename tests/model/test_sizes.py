@@ -1,7 +1,5 @@
 """Sizes in messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.formats.wording import describe_size

@@ -1,7 +1,5 @@
 """Stored JSON is upgraded when it is read, and is refused if it has anything unknown. Messages are never upgraded."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Creation and validation of VHD footers."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

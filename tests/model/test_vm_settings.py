@@ -1,7 +1,5 @@
 """The settings and devices of a VM, and Hyper-V's rules for changing them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

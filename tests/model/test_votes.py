@@ -1,7 +1,5 @@
 """Quorum arithmetic, checked exhaustively for small clusters and against Microsoft's table of survivable failures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, combinations, permutations, product
 

@@ -3,8 +3,6 @@
 They are defined in the `in_*` modules. Those in `in_nesting` need nested labs and are not listed here.
 """
 
-from __future__ import annotations
-
 from tests.mutants.in_checkpoints import CHECKPOINTS
 from tests.mutants.in_disks import DISKS
 from tests.mutants.in_file_witness import FILE_WITNESS

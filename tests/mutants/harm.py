@@ -4,8 +4,6 @@ The checkers stop a run at the first broken rule, which is often long before a c
 The harm is found from what only the simulator knows, such as the instance that sent a write, and without the recorder.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final

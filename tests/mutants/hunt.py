@@ -3,8 +3,6 @@
 Each seed selects a lab and a fault schedule. The search is the same for every mutant and for the unmodified code.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import resource

@@ -1,7 +1,5 @@
 """Mutants of checkpoints and full volumes: what a checkpoint holds, how it is restored, and when VMs pause."""
 
-from __future__ import annotations
-
 from node.core.disk.open_disk import OpenDisk
 from node.core.disk.tasks import DiskTasks
 from node.core.owner.disk_orders import DiskOrders

@@ -1,7 +1,5 @@
 """Mutants of disk fencing: the reservation procedure, groups and their VMs, the guest and the array."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Mutants of the file share witness and the cloud witness: the lock, the vote and the tag."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.vocabulary import Instant

@@ -1,7 +1,5 @@
 """Mutants of forced and prevented quorum: force epochs, yielding to a higher epoch, and fencing tokens."""
 
-from __future__ import annotations
-
 from model.cluster.force_epochs import epoch_of, first_term, next_epoch
 from model.cluster.vocabulary import FencingToken, NodeId
 from node.core import node

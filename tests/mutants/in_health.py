@@ -1,7 +1,5 @@
 """Mutants of the client check, which decides whether a VM is served."""
 
-from __future__ import annotations
-
 from node.core.vm.disk_check import DiskChecks
 from node.core.vm.interface import Checked
 from tests.mutants.patching import Patch, breaks

@@ -1,7 +1,5 @@
 """Mutants of the holds that fence outside work. Random labs have no importer, so `test_holds` finds these."""
 
-from __future__ import annotations
-
 from node.core.database.disk_changes import DiskChanges
 from node.core.database.disks import Disks
 from tests.mutants.patching import Patch, breaks

@@ -1,7 +1,5 @@
 """Mutants of the disk path of real VMs, which overwrite blocks."""
 
-from __future__ import annotations
-
 from node.core.disk import channel
 from node.core.disk.open_disk import OpenDisk
 from san.core.array import Array

@@ -1,7 +1,5 @@
 """Mutants of the layers of a virtual disk: their bitmaps, their anchor, and the job that merges them."""
 
-from __future__ import annotations
-
 from model.storage.layers import LayerTree
 from node.core.disk.bitmaps import BitmapCache
 from node.core.disk.open_disk import OpenDisk

@@ -1,7 +1,5 @@
 """Mutants of storage migration, and of the reuse of names, LUNs and extents."""
 
-from __future__ import annotations
-
 from node.core.database.disk_changes import DiskChanges
 from node.core.database.disks import Disks
 from node.core.disk import opening, tasks

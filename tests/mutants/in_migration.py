@@ -1,7 +1,5 @@
 """Mutants of live migration: which node may resume a paused VM, and from which memory image."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Instant, NodeId
 from node.core.database.database import Group
 from node.core.interface.effects import ContinueVm

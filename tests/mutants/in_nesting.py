@@ -3,8 +3,6 @@
 They run in nested labs, generated from the seed as in `hvc sim explore --nested`.
 """
 
-from __future__ import annotations
-
 from model.storage.journal import decode
 from node.core.interface import effects as ef
 from node.core.interface.saved_state import SavedState

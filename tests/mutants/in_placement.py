@@ -1,7 +1,5 @@
 """Mutants of placement on hosts that differ in their hardware or their access to the array."""
 
-from __future__ import annotations
-
 from node.core.leader.storage_loss import StorageLosses
 from node.core.owner import groups
 from node.core.placement import placement

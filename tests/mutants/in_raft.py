@@ -1,7 +1,5 @@
 """Mutants of consensus: elections, log replication, commits, leases and vote changes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId

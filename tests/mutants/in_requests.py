@@ -1,7 +1,5 @@
 """Mutants of the path that decides each request once, against the database in which its commands will be applied."""
 
-from __future__ import annotations
-
 from node.core.requests.requests import Requests
 from tests.mutants.patching import Patch, breaks
 

@@ -1,7 +1,5 @@
 """Mutants of compute and storage resiliency: isolation, quarantine and paused VMs."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Incarnation, Instant
 from node.core.database.records import Member
 from node.core.disk.interface import Frozen

@@ -1,7 +1,5 @@
 """Mutants of roles with resources: dependency order, the disk reservation, late replies and reports, termination."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from model.cluster.dependencies import Expression, resource_names

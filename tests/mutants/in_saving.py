@@ -1,7 +1,5 @@
 """Mutants of quick migration and saved VMs: when a saved state is valid, and that a saved VM stops writing."""
 
-from __future__ import annotations
-
 from node.core.disk.disk_set import DiskSet
 from node.core.vm.vm_core import VmCore
 from tests.mutants.patching import Mutant, Patch, breaks

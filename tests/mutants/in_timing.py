@@ -1,7 +1,5 @@
 """Mutants of changes to the timing while the cluster runs (decision 0078)."""
 
-from __future__ import annotations
-
 from node.core.quorum.guarantee import Guarantee
 from node.core.quorum.lease import QuorumLease
 from tests.mutants.patching import Patch, breaks

@@ -1,7 +1,5 @@
 """Mutants of Cluster Shared Volumes: which keys are registered, and when a VM's previous owner is fenced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.vocabulary import Instant, LunId, PathName

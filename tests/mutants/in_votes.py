@@ -1,7 +1,5 @@
 """Mutants of vote changes: node weights, the witness's vote, and how long the previous voters still count."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from model.cluster.vocabulary import Instant

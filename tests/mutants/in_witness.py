@@ -1,7 +1,5 @@
 """Mutants of the disk witness: arbitration, its vote, and its copy of the log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Mutants of the replacement of the witness."""
 
-from __future__ import annotations
-
 from model.cluster.definition import WitnessResource
 from model.cluster.votes import Configuration, VoteChange
 from node.core.leader import planner

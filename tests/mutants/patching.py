@@ -3,13 +3,15 @@
 Product code has no hooks for mutants, and no replacement outlives the `with` block of `applied`.
 """
 
-from __future__ import annotations
-
 import textwrap
+from annotationlib import Format
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from inspect import Parameter, getsource, isfunction, signature
+
+_signature = partial(signature, annotation_format=Format.FORWARDREF)
 
 
 class Patch:
@@ -25,9 +27,10 @@ class Patch:
         """
         real = vars(owner)[name]
         if isfunction(real) and isfunction(value):
-            kinds = [parameter.kind for parameter in signature(real).parameters.values()]
-            named = {n: None for n, p in signature(real).parameters.items() if p.kind is Parameter.KEYWORD_ONLY}
-            signature(value).bind(*(None for kind in kinds if kind is Parameter.POSITIONAL_OR_KEYWORD), **named)
+            parameters = _signature(real).parameters
+            kinds = [parameter.kind for parameter in parameters.values()]
+            named = {n: None for n, p in parameters.items() if p.kind is Parameter.KEYWORD_ONLY}
+            _signature(value).bind(*(None for kind in kinds if kind is Parameter.POSITIONAL_OR_KEYWORD), **named)
         self._before.append((owner, name, real))
         setattr(owner, name, value)
 
@@ -40,7 +43,7 @@ class Patch:
         if source.count(old) != 1:
             raise LookupError(f"{old!r} must occur exactly once in {function.__qualname__}; update the mutant")
         defined: dict[str, object] = {}
-        exec(f"from __future__ import annotations\n{source.replace(old, new)}", function.__globals__, defined)
+        exec(source.replace(old, new), function.__globals__, defined)
         self.set(owner, name, defined[name])
 
     def touched(self) -> list[tuple[object, str]]:

@@ -4,8 +4,6 @@ The files in `scenarios/` have the steps of an ordinary scenario. In place of it
 `plan`, because a scenario's lab has neither short timeouts nor VMs that overwrite sectors.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass, fields
@@ -126,7 +124,7 @@ def rewrite(name: str, search_seed: int, cpu_s: float) -> str:
         assert failure is not None, f"seed {search_seed} does not expose {name}"
         history, verdict = failure
         save(mutant, shrink(mutant, replace(history, schedule=verdict.performed), search_seed, cpu_s))
-    except (CpuLimitExceeded, DoesNotFail):
+    except CpuLimitExceeded, DoesNotFail:
         return f"{name}: seed {search_seed} does not end or cannot be replayed; raise search_seed in {path_of(mutant)}"
     return renew(name)
 

@@ -1,7 +1,5 @@
 """A node's Chaos service on a real gRPC server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import grpc.aio

@@ -1,7 +1,5 @@
 """The driver, with a scripted core: effect order, save barriers, timers and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

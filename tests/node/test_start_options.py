@@ -1,7 +1,5 @@
 """Invalid start options of a node process are rejected with a reason and a remedy."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The commands of `hvc`, for the tests of its grammar."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 

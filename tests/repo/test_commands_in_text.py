@@ -1,7 +1,5 @@
 """Every `hvc` command in a message, a document, a script or a test exists, and so do its options."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The conformance page matches its rows and the tests' markers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """An unmarked test cannot simulate more than a fixed number of events, and a Hypothesis test is a search."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """What a new user's first pages rest on: the committed compose projects, and the messages that the pages quote."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

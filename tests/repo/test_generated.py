@@ -1,7 +1,5 @@
 """The committed protobuf code matches the output of the pinned compiler."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import subprocess

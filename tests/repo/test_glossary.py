@@ -1,7 +1,5 @@
 """The glossary explains every state that hvcluster displays."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """The command line follows the grammar of decision 0082."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Import contracts, declared dependencies, and the purity of the cores."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The lock files satisfy pyproject.toml, name no package index, and agree with each other."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Every `make` command that the repository mentions exists, and `make help` lists every target."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A test's markers decide whether it is skipped, which part it is in, and which tests share its worker."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import parts, programs, scheduling

@@ -1,7 +1,5 @@
 """No product code reads meaning from our own messages, so that any message can be reworded (decision 0083)."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """A name says what a thing is, and a search for a class finds one definition."""
 
-from __future__ import annotations
-
 import ast
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Every guarantee in SECURITY.md has tests, which security_guarantees.toml names."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from itertools import chain

@@ -1,7 +1,5 @@
 """Runs ruff, mypy and CSharpier, so that `make check` covers them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Style rules that the linters do not check: module docstrings, and the size of files and functions."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Git for Windows can check out the repository, and gets the same files as Linux does."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

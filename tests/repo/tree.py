@@ -1,7 +1,5 @@
 """Lists and parses the hand-written files of the repository."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

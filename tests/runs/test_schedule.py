@@ -1,7 +1,5 @@
 """The steps that a run saves must be valid for the lab as it was at the start."""
 
-from __future__ import annotations
-
 from model.lab.scenario_file import parse
 from model.scenario.faults import BreakVm
 from orchestrator.waiting import RealClock

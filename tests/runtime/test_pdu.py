@@ -1,7 +1,5 @@
 """Splitting a byte stream into iSCSI PDUs, however it is fragmented or corrupted."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """SCSI commands and results round-trip through protobuf, and decoding never raises."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Request signatures of blob storage accounts."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from hypothesis import given

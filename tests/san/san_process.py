@@ -1,7 +1,5 @@
 """Test helpers: an array running as a real process, and an initiator that connects to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """The addresses and serial numbers that the array gives to initiators."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The array is killed under load from third-party initiators and must keep everything it acknowledged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Unauthorised or misbehaving iSCSI clients must not affect other sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The array's iSCSI portals, tested with third-party programs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

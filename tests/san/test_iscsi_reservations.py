@@ -1,7 +1,5 @@
 """Reservation features that libiscsi's own test suite omits, tested through libiscsi."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A claim is in the array's journal before it is on the disk."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

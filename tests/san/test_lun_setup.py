@@ -1,7 +1,5 @@
 """What becomes of LUNs' masks and identities when the array starts again."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import partial

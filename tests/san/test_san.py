@@ -1,7 +1,5 @@
 """The array as a process: crashes, stalls, injected faults and invalid input."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

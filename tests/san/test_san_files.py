@@ -1,7 +1,5 @@
 """The array's files: journal truncation and rotation, and recovery of the backing store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

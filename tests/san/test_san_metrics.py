@@ -1,7 +1,5 @@
 """The array's counters, as reported to administrators and to Prometheus."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The scenarios that `make test-lab` runs in real time. `make nightly` runs the others."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Every scenario file: the examples, and the regression scenarios in the folders beside this module."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

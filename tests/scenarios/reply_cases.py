@@ -3,8 +3,6 @@
 None of CASES changes the lab, so all of them can run in one.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """One simulation of each scenario, shared by the tests that read its facts."""
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from pathlib import Path

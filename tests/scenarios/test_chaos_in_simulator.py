@@ -1,7 +1,5 @@
 """A chaos run in virtual time has the attacks and the verdict of `hvc chaos`."""
 
-from __future__ import annotations
-
 import pytest
 
 from analysis.assess import acceptance

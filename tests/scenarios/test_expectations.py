@@ -1,7 +1,5 @@
 """The meaning of scenario expectations with and without quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.scenario.scenario import Expectation, GroupObservation, Observation, unmet

@@ -1,7 +1,5 @@
 """The simulator, real processes and the command line say when a fault has changed nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

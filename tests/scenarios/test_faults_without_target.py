@@ -1,7 +1,5 @@
 """A fault that has nothing to act on fails its step in both worlds. One that a world lacks is refused at the start."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Scenarios with a guest cluster: parsing, validation, and expectations that fail at either level."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.lab.scenario_file import parse

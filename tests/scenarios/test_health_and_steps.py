@@ -1,7 +1,5 @@
 """In the simulator, expectations can fail, and steps wait or fail as they do on real processes."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import fields
 

@@ -1,7 +1,5 @@
 """Run every scenario file in the simulator."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A scenario's lab is a lab file: by path, inline, or in the short form."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The expectation `logged` passes only for an event since the last `remember`."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.lab.scenario_file import parse

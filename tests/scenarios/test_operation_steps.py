@@ -1,7 +1,5 @@
 """Operations as steps of a scenario: their fields and their errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

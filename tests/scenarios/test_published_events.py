@@ -3,8 +3,6 @@
 Each test runs a scenario file in the simulator, for the versions that the publication covers.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.properties import defaults

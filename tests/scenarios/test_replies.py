@@ -1,7 +1,5 @@
 """A scenario fails if a request does not get the reply that its step expects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

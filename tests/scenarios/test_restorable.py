@@ -1,7 +1,5 @@
 """A scenario may damage a VM of a running lab only while a checkpoint can repair it."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.errors import Exit, Failure

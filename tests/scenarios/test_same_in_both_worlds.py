@@ -1,7 +1,5 @@
 """Scenarios on which the simulator and processes have disagreed. Each must pass in both."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

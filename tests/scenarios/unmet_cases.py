@@ -5,8 +5,6 @@ D3 is taken offline, and the application in D1 crashes. No node fails, so only a
 unhealthy.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from model.lab.scenario_file import Scenario, parse

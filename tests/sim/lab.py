@@ -1,7 +1,5 @@
 """Helpers for tests that drive a simulated lab: advance time, inspect the cluster, and send operator requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model import operations as op

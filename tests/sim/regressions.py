@@ -1,7 +1,5 @@
 """Shows that a regression test fails when its bug is put back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 

@@ -1,7 +1,5 @@
 """Slows down all links of a simulated lab."""
 
-from __future__ import annotations
-
 from model.scenario.faults import DegradeLinks
 from sim.world.world import World
 

@@ -1,7 +1,5 @@
 """A simulated cluster of two hosts, and its snapshot."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from model.cluster.vocabulary import NodeId

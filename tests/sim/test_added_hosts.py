@@ -1,7 +1,5 @@
 """Hosts that are added to a running lab, and removed from it."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.definition import ClusterRecord, NodeDefinition, initiator_name
 from model.cluster.vocabulary import NodeId

@@ -1,7 +1,5 @@
 """Usage errors of `hvc sim` produce a message with a remedy, never a traceback."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

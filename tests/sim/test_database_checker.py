@@ -1,7 +1,5 @@
 """The checker of the cluster database reports each kind of inconsistency."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator delays, drops and limits as much as `degrade` asks for."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tools.bench.harness import BenchRun

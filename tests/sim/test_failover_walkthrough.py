@@ -1,7 +1,5 @@
 """The failover walkthrough in ARCHITECTURE.md must match the order of calls in a simulated failover."""
 
-from __future__ import annotations
-
 import re
 import sys
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Changes to the places and the hardware of hosts in a running cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

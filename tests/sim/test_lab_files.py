@@ -1,7 +1,5 @@
 """The simulator runs the cluster that a lab file describes."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 from model import operations as op

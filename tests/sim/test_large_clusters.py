@@ -1,7 +1,5 @@
 """Clusters of more than eight nodes, in which the leader relays which nodes are alive (decision 0026)."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NodeId

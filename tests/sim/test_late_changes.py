@@ -1,7 +1,5 @@
 """Shrunk seeds in which a setting changes before an earlier change has taken effect."""
 
-from __future__ import annotations
-
 from model.lab.scenario_file import parse
 from sim.scenario.run import run
 

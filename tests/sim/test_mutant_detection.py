@@ -3,8 +3,6 @@
 Otherwise a campaign without violations would prove nothing. `make bench NAME=mutants` searches with random faults.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

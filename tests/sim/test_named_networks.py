@@ -1,7 +1,5 @@
 """The networks of a lab file: their roles, their order for live migration, and the speed of their adapters."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

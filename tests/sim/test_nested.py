@@ -1,7 +1,5 @@
 """Guest clusters: each guest node follows its VM, and both levels keep their invariants."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

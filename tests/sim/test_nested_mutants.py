@@ -1,7 +1,5 @@
 """The checkers must detect each guest cluster mutant within a few nested seeds."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """The states of networks and interfaces: what the leader records, in small clusters and in those that relay."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state

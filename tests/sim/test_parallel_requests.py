@@ -1,7 +1,5 @@
 """Requests that reach the leader together, twice, or again after a change of leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

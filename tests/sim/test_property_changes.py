@@ -1,7 +1,5 @@
 """Changing cluster properties while the cluster runs. A refused change leaves the database unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

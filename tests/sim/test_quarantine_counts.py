@@ -1,7 +1,5 @@
 """Which departures count toward a quarantine, and for how long."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind

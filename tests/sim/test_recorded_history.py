@@ -1,7 +1,5 @@
 """The simulator writes the history of a real run, and the verdict on it agrees with the checkers."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

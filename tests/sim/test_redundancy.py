@@ -1,7 +1,5 @@
 """Lost redundancy, missed heartbeats and the first line of `hvc why`, from what simulated nodes measure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -4,8 +4,6 @@ Published figures appear as literals instead of being read from properties. docs
 cases.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

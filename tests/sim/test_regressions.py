@@ -4,8 +4,6 @@ A seed stops reproducing its bug when the code changes, and then passes forever.
 pass on the code as it is, and fail with the fix reverted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Repeated messages must not add to the load of a leader that is already late."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise

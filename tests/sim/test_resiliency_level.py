@@ -1,7 +1,5 @@
 """At ResiliencyLevel 1, the cluster waits only for a host that is still alive."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.history.facts import FactKind

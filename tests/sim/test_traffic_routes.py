@@ -1,7 +1,5 @@
 """Raft, live migration and redirected I/O take the cluster networks, by metric, and fail with them."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

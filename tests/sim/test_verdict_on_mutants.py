@@ -1,7 +1,5 @@
 """The verdict of a real run must fail every mutant that makes a client lose a write or gives a disk two writers."""
 
-from __future__ import annotations
-
 import pytest
 
 from runs.verdict.check import FAILED

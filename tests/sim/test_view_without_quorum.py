@@ -1,7 +1,5 @@
 """What a node shows once its service has restarted for lack of quorum, and has no leader to tell what is committed."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.vocabulary import NodeId, ServiceState
 from sim.faults.labs import Plan

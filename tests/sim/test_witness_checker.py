@@ -1,7 +1,5 @@
 """The checker of a disk witness follows an append that takes several writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES

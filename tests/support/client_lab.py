@@ -1,7 +1,5 @@
 """A lab that a test operates with the Python client."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A lab with a real VM that runs the echo guest."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

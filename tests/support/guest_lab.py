@@ -1,7 +1,5 @@
 """A lab with a real VM, and access to its guest."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

@@ -1,7 +1,5 @@
 """Runs the `hvc` command with its own working directory and state."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

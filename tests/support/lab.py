@@ -1,14 +1,12 @@
 """A lab of local processes that a test operates with `hvc`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypedDict, TypeVar, cast
+from typing import TypedDict, cast
 
 import pytest
 
@@ -104,11 +102,8 @@ class Lab:
         return self.hvc.probe("D1", self.name, seconds)
 
 
-AnyLab = TypeVar("AnyLab", bound=Lab)
-
-
 @contextlib.contextmanager
-def running(lab: AnyLab) -> Iterator[AnyLab]:
+def running[AnyLab: Lab](lab: AnyLab) -> Iterator[AnyLab]:
     """Start a lab. Afterwards remove it, even if it did not start, and check that no process is left."""
     try:
         lab.up()

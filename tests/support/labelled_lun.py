@@ -1,7 +1,5 @@
 """A small volume, written without a cluster. Sector 0 of its disk has changed since the checkpoint Monday."""
 
-from __future__ import annotations
-
 from model.cluster.definition import Extent, Role, VirtualDisk
 from model.cluster.vocabulary import FIRST_EXTENT, LunId
 from model.storage.catalog import Catalog, CatalogEntry

@@ -1,7 +1,5 @@
 """A lab whose VMs are the nodes of a guest cluster."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

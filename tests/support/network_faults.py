@@ -3,8 +3,6 @@
 The lab has three nodes and the default networks. A fault that pulls cables does so at the third node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A lab with PostgreSQL in a real VM, and a client that remembers its commits."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs other programs."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 

@@ -1,7 +1,5 @@
 """Runs a drill of the guide to disaster recovery from the page's own commands."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Builds snapshots of a lab without running one."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The timing of the labs that tests start. A test sets its own only if timing is its subject."""
 
-from __future__ import annotations
-
 import os
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """The commands in a page's code blocks, and the output that the page shows for them."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -1,7 +1,5 @@
 """`hvc assess` and What if agree with real processes, and the comparison notices when they do not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The harness of `make bench`: statistics, report, exit status, clean-up and comparison."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

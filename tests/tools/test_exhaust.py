@@ -1,7 +1,5 @@
 """Exhaustive search of tiny labs: it is complete within its bounds, and it finds deliberate bugs in the cores."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import random

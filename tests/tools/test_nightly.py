@@ -1,7 +1,5 @@
 """`make nightly` runs every part, and its summary names failures, skips and new scenarios."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

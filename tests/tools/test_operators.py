@@ -1,7 +1,5 @@
 """A short sample of `make bench NAME=operators`, and the ledger that checks its results."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How the runner of the reference's examples reads a page and classifies a result. The page here is our own."""
 
-from __future__ import annotations
-
 import pytest
 
 from frontends.powershell import build, reference, table

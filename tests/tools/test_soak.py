@@ -1,7 +1,5 @@
 """A short sample of `make bench NAME=soak`, and the checks that it applies."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

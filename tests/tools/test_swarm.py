@@ -1,7 +1,5 @@
 """The engines of `make bench NAME=swarm`: what a killed one loses, and that nothing outlives the program."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """The parts of the system tests: each has its tests and its command, and all run even if one fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import parts, programs

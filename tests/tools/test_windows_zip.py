@@ -4,8 +4,6 @@ HVC_WINE is the command that runs a Windows program; the default is `wine`. HVC_
 in the zip, for a mirror of conda-forge that lacks ours.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The archives in `frozen/`, which `freeze.sh` has made with earlier builds."""
 
-from __future__ import annotations
-
 import tarfile
 import zlib
 from dataclasses import dataclass

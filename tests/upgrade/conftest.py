@@ -1,7 +1,5 @@
 """Fixtures for the state that earlier builds have stored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

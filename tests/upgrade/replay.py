@@ -3,8 +3,6 @@
 `python -m tests.upgrade.replay LABS FILE` records the resulting databases of all labs in a folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What earlier builds have stored is read with the same meaning. No process is started."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -3,8 +3,6 @@
 A saved state depends on the version of QEMU, so none is frozen. These labs are given the marks of an earlier format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The list of stored fields is current, and it notices each change that would break a stored lab."""
 
-from __future__ import annotations
-
 import enum
 from typing import Any, Literal
 

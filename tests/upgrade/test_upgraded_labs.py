@@ -1,7 +1,5 @@
 """The labs of earlier builds start on processes, with all their data."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

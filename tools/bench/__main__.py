@@ -1,7 +1,5 @@
 """`make bench NAME=...`: run one benchmark or long check, or list them."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import sys

@@ -1,7 +1,5 @@
 """Measure `hvc assess` on a cluster with a realistic mix of VM sizes and priorities."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections import Counter

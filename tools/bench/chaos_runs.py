@@ -1,7 +1,5 @@
 """Starts a lab, runs `hvc chaos` on it, and removes it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ The facts are synthetic, so polling the nodes is not measured. Latency is the ti
 change of the diagram.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Count the messages and bytes that a simulated lab sends and stores."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

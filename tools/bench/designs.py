@@ -3,8 +3,6 @@
 With --real, some of the labs also run on processes, half of them defective, and must give the same result there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -8,8 +8,6 @@ Another lab has three checkpoints, and is only reported. Its first pass reads fr
 writes sectors that the top layer lacks, which is the worst case. The later passes find their sectors in the top layer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

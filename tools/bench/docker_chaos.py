@@ -4,8 +4,6 @@ The first half injects single faults, none of which may cause over 15 s of downt
 at once, also into the array, and the lab must be healthy 15 s after their repair.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -8,8 +8,6 @@ warnings or errors. "one hour" is their last hour, chosen with --since and --unt
 found, if 150 MiB are exceeded, or if the hour needs more than a third of the CPU time of the whole.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

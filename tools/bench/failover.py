@@ -5,8 +5,6 @@ only, and with connection-loss detection. `overhead_ms` runs from detection unti
 from the kill until every probed VM responds again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

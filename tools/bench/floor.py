@@ -4,8 +4,6 @@ A takeover needs three round trips for the reservation and four to boot, shared 
 in for appending, acknowledging and committing the log entry. Nothing is flushed, as in a lab.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

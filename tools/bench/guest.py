@@ -4,8 +4,6 @@ Two hosts run three guest nodes, and then two. The VM that owns the role is kill
 survivor must first win the witness, which takes 0.7 s at the default time scale.
 """
 
-from __future__ import annotations
-
 from model.cluster.definition import Role, VirtualDisk
 from model.cluster.policy import Policy
 from model.cluster.vm import Vm

@@ -5,8 +5,6 @@ guest. The two pairs take turns, so that other load affects both. The run fails 
 times that of plain QEMU.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ An entry is a module with a function `command(run, **options)`, decorated with `
 It records figures and problems in `run`. The module's docstring is the help text.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -21,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import click
 
@@ -34,8 +32,6 @@ INTERRUPTED: Final = 130
 _EPILOG: Final = f"""Progress goes to standard error. Exit status: 0 passed; 1 failed; 2 wrong usage; {SKIPPED} a
 program is missing; {INTERRUPTED} interrupted."""
 
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
 Figures: TypeAlias = dict[str, dict[str, float | str]]
 """Values by subject and name. A name ends with its unit."""
 
@@ -93,12 +89,12 @@ def require(programs: Mapping[str, str]) -> None:
         raise Unavailable(f"not installed: {', '.join(missing)}; on Debian: apt-get install {packages}")
 
 
-def in_turns(subjects: Sequence[T], rounds: int) -> list[T]:
+def in_turns[T](subjects: Sequence[T], rounds: int) -> list[T]:
     """Return the order in which to measure, A B B A A B and so on, so that a change of load affects all alike."""
     return [subject for number in range(rounds) for subject in subjects[:: -1 if number % 2 else 1]]
 
 
-def option(name: str, default: float, text: str, *, minimum: int = 1) -> Callable[[F], F]:
+def option[F: Callable[..., Any]](name: str, default: float, text: str, *, minimum: int = 1) -> Callable[[F], F]:
     """Return a flag, an option for a whole number from `minimum`, or for a positive number, by the default's type."""
     if isinstance(default, bool):
         return click.option(name, is_flag=True, help=text)
@@ -106,7 +102,7 @@ def option(name: str, default: float, text: str, *, minimum: int = 1) -> Callabl
     return click.option(name, type=kind, default=default, show_default=True, metavar="N", help=text)
 
 
-def random_seed() -> Callable[[F], F]:
+def random_seed[F: Callable[..., Any]]() -> Callable[[F], F]:
     """Return the option --seed, whose default is random. The seed is shown at once, so that a run can be repeated."""
 
     def choose(_context: click.Context, _option: click.Parameter, seed: int | None) -> int:
@@ -146,7 +142,7 @@ def entry(*, comparable: bool = False) -> Callable[[Callable[..., Any]], click.C
                 except Unavailable as error:
                     progress(str(error))
                     context.exit(SKIPPED)
-                except (KeyboardInterrupt, asyncio.CancelledError):
+                except KeyboardInterrupt, asyncio.CancelledError:
                     context.exit(INTERRUPTED)
             _report(run, other, as_json=as_json)
             context.exit(1 if run.problems else 0)
@@ -295,7 +291,9 @@ def table(rows: Sequence[Sequence[float | str]]) -> str:
     """Return the rows in aligned columns."""
     cells = [[_cell(value) for value in row] for row in rows]
     first, *widths = (max(map(len, column)) for column in zip(*cells, strict=True))
-    return "\n".join("  ".join([name.ljust(first), *map(str.rjust, rest, widths)]).rstrip() for name, *rest in cells)
+    return "\n".join(
+        "  ".join([name.ljust(first), *map(str.rjust, rest, widths, strict=True)]).rstrip() for name, *rest in cells
+    )
 
 
 def _cell(value: float | str) -> str:

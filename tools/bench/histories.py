@@ -4,8 +4,6 @@ Use --against, or compare the hash before and after the change. Message texts ar
 one line per seed, which shows where two builds diverge. The run fails if an invariant is violated.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 

@@ -3,8 +3,6 @@
 Each Python is taken from PATH, or else from conda-forge with micromamba. pip needs a package index.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -70,9 +68,7 @@ def _check(run: BenchRun, version: str, python: str) -> None:
 
 
 @entry()
-@click.option(
-    "--python", "versions", multiple=True, default=SUPPORTED, show_default=True, help="A version to check."
-)
+@click.option("--python", "versions", multiple=True, default=SUPPORTED, show_default=True, help="A version to check.")
 def command(run: BenchRun, versions: tuple[str, ...]) -> None:
     missing = []
     for version in versions:

@@ -5,8 +5,6 @@ neither flushes before it responds. The figures are medians: commands per second
 the client, and the ratios to tgtd (above 1: the array is better). Without tgtd, only the array is measured.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ The progress lists the failed and skipped tests. iscsi-test-cu counts skipped te
 per test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

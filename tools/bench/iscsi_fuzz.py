@@ -3,8 +3,6 @@
 The targets are in `tests/san/iscsi/fuzzing.py`. Inputs are kept in .fuzz/, with the failing ones in TARGET-found/.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import re

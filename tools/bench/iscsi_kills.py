@@ -4,8 +4,6 @@ Uses real processes and libiscsi. A write is acknowledged if it had FUA or a lat
 writes and kill times, but timing still varies between runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import struct

@@ -1,7 +1,5 @@
 """Temporary labs and arrays of real processes, and what the benchmarks read from them (Linux only)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

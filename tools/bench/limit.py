@@ -4,8 +4,6 @@ Scenarios: `kill` (one host dies), `storm` (half of the hosts die, including the
 loses its networks). The run fails if an invariant is violated, a VM stays down, or an undisturbed host loses quorum.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ commands. The nodes' own counters show lost heartbeats. They look once per inter
 they miss the first loss of a series on half of the routes: a loss of p is counted as (p + p * p) / 2.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import statistics

@@ -4,8 +4,6 @@ Clients write continuously. The blackout is the longest wait for an acknowledgem
 until it is online on the target. The run fails if a request fails, a write is lost or the VM reboots.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The protocol must pass, and each faulty variant must violate the expected invari
 the searches.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Every mutant gets the same seeds, and so does the unmodified code. The run fails
 applies, or if the unmodified code violates an invariant.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait

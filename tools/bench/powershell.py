@@ -8,8 +8,6 @@ Both use an API that is already running. The run fails if the start takes over 2
 The time of `hvc pwsh`, which adds Python's start, has no limit.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -10,8 +10,6 @@ array, it does not flush its file to the device. Throughput is that of direct I/
 timed inside the guest, because reaching a shell there (`shell_start_s`) can take longer than the transfer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ The quick operation changes a setting of a VM. The refused one moves the VM to i
 time, and then the quick one by several callers at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

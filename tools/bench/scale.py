@@ -3,8 +3,6 @@
 With --nodes 3 --vms 3, it shows what an idle node of a small lab costs. Memory is the proportional set size.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

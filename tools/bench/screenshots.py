@@ -3,8 +3,6 @@
 Each page is photographed healthy and after a failure, wide and narrow, light and dark. Needs Chromium.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@ The two labs take turns, and idle at the same time, so that other load on the ma
 if a median of the secure lab is more than 15 % higher.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

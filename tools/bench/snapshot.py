@@ -3,8 +3,6 @@
 The times are CPU times. `index_ms` builds the database's indexes from the decoded snapshot.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 

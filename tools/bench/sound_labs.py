@@ -1,7 +1,5 @@
 """Run `hvc chaos` with default options and fresh seeds on the sound example labs. Every run must pass."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Most of a command's time goes into loading the program. A test's time includes pytest and all processes of its lab.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -6,8 +6,6 @@ the switch. Afterwards the data and every acknowledged write are verified. The r
 the migration reaches less than 0.7 of the plain copy's rate.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import time

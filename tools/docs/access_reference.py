@@ -1,7 +1,5 @@
 """Generates the tables in SECURITY.md from the access table that the servers enforce."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The generated reference pages, and the documentation site that `make docs` builds."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Renders the command-line reference as Markdown, from the click commands."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Renders the cmdlet reference as Markdown, from the tables of the PowerShell modules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Renders the reference of the codes of results, errors and facts."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Sphinx configuration. The source directory is the repository root, so links work both there and on the site."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

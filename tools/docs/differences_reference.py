@@ -1,7 +1,5 @@
 """Renders the list of the differences that a PowerShell session reports, and of those that it does not."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Renders the lab file reference as Markdown, from the schema that validates lab files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Record the demo and take the screenshots for the documentation: `make generate NAME=pictures`."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

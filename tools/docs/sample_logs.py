@@ -1,7 +1,5 @@
 """Invented cluster logs of six weeks, for the picture of the HTML report of `hvc explain`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Renders the reference of the scenario steps, from the definitions of the operations and faults."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

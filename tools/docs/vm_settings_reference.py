@@ -1,7 +1,5 @@
 """Renders the reference of a VM's settings, from `model.vms.vm_settings`."""
 
-from __future__ import annotations
-
 import json
 
 from model.formats.wording import describe_size

@@ -1,17 +1,16 @@
 """Check every order of events in a tiny lab, starting when a VM's owner is lost."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import fields
 from typing import Any
 
 import click
 
 from frontends.cli.terminal import status_line
-from frontends.cli.terminal.options import F, FiniteRange
+from frontends.cli.terminal.options import FiniteRange
 from model.formats.suggestions import suggest
 from model.values import replace
 
@@ -20,7 +19,7 @@ from .search import Limits, Search, SearchReport
 from .steps import FaultBudget
 
 
-def _fault_options(function: F) -> F:
+def _fault_options[F: Callable[..., Any]](function: F) -> F:
     """Add an option for each kind of fault, to override a configuration's fault limit."""
     for fault in reversed(fields(FaultBudget)):
         text = f"Override the configuration's limit on {fault.name} (see above)."

@@ -4,8 +4,6 @@ Each search starts just after the node that owns the VM has died or frozen, befo
 is reached by an ordinary simulation with a fixed seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from heapq import heappop

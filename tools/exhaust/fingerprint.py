@@ -5,8 +5,6 @@ procedures, guests, stores, links, the array, the checkers' state and the virtua
 completed tickets. It also ignores the order of dicts and sets, on which no core may depend.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import marshal

@@ -3,8 +3,6 @@
 TIMERS and DELIVERIES list every call by name. An unlisted name is an error, so a new event cannot be misclassified.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ A world with a running procedure cannot be copied, because generators cannot be 
 a copy of an earlier world plus the choices made since. Immutable objects are shared by all copies.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import pickle

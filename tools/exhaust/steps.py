@@ -4,8 +4,6 @@ Time stands still until no delivery is pending, and then the earliest timer fire
 which message, command or result arrives next, and which fault occurs. Nothing is random.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass

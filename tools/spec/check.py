@@ -3,8 +3,6 @@
 `SEARCHES` lists each search with its model, bounds, variant and expected result.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -12,8 +12,6 @@ One other VM of 9 GB has that much memory, but can fill only one host, so the 8 
 both.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -16,8 +16,6 @@ A state counts kinds of VMs instead of naming VMs: ten equal VMs that wait for o
 States are never changed, so the search can return to any of them.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ Example: in the path a - b - c, all of one colour, b has two neighbours and the 
 Nothing tells a from c, so either is numbered first; the numbered graph is the same both ways.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping
 from itertools import groupby

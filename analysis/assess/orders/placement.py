@@ -1,7 +1,5 @@
 """Where the VMs run before a failure, and which hosts the failure takes away."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain

@@ -11,8 +11,6 @@ Example: host A has 8 GB free and host B has 4 GB, and VMs of 8 GB and 4 GB wait
 the large VM then fits nowhere. "8 GB to A, 4 GB to B" is a good one. Both exist, so survival depends on placement.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """One parsed log: its events in time order, and the names of the nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

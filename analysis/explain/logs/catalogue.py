@@ -1,7 +1,5 @@
 """Recognises Windows events by provider and id, or by their text. The data is in `known_events`."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds and decodes Win32, HRESULT and NTSTATUS codes. The symbolic names come from the `ntstatus` package."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

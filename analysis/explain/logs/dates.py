@@ -7,8 +7,6 @@ different readings is reported as an assumption.
 Example: 03/04/2024 is 3 April in a file that also has 13/04/2024.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -104,7 +102,7 @@ def _local(text: str, order: DateOrder) -> datetime | None:
     try:
         year, month, day = _date(text[: clock.start()], order)
         time = datetime(year, month, day, hour, minute, second, microsecond, tzinfo=UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return time if 1601 < year < 9999 else None
 

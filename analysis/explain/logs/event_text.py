@@ -1,7 +1,5 @@
 """Reads events that were printed for people: by Event Viewer's Copy, wevtutil, `Format-List` or `Format-Table`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Reads events as XML: from Event Viewer, wevtutil, python-evtx or `Export-Clixml`, and in binary form as .evtx."""
 
-from __future__ import annotations
-
 import io
 import json
 import re
@@ -29,7 +27,7 @@ def read_evtx(data: bytes) -> Export:
     export, failures = Export(), 0
     try:
         records = PyEvtxParser(io.BytesIO(data), number_of_threads=1).records_json()
-    except (RuntimeError, OSError):
+    except RuntimeError, OSError:
         return Export(damage=["the header of the .evtx file is damaged"])
     for _ in range(len(data)):  # each step consumes at least one byte
         try:
@@ -37,7 +35,7 @@ def read_evtx(data: bytes) -> Export:
             if record is None:
                 break
             export.rows.append(row_from_object(record["event_record_id"], json.loads(record["data"])))
-        except (RuntimeError, ValueError):  # the iterator continues after a bad chunk or record
+        except RuntimeError, ValueError:  # the iterator continues after a bad chunk or record
             failures += 1
     export.rows.sort(key=lambda row: row.number)  # a log that has wrapped around begins in the middle
     if failures:
@@ -64,7 +62,7 @@ def read_events(text: str) -> Export:
 def _parse(text: str) -> Element | None:
     try:
         root: Element = ElementTree.fromstring(_NOT_XML.sub(lambda found: "\n" * _is_line_feed(found[0]), text))
-    except (ParseError, DefusedXmlException, ValueError):
+    except ParseError, DefusedXmlException, ValueError:
         return None
     return root
 

@@ -1,7 +1,5 @@
 """The events that a cluster log line can represent, for both Windows and hvcluster logs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Every export format is first reduced to rows with the field names of `labels`. Sources: docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json
@@ -172,7 +170,7 @@ def read_json(text: str) -> Export:
     while (gap := _BETWEEN_OBJECTS.match(text, at)) and gap.end() < len(text):
         try:
             value, at = decoder.raw_decode(text, gap.end())
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             export.damage.append(f"the JSON cannot be read from line {text.count(chr(10), 0, gap.end()) + 1} on")
             break
         export.rows.append(row_from_object(len(export.rows) + 1, value))

@@ -1,7 +1,5 @@
 """Finds the logs among the paths that a user gives, and reads each one according to its content, not its name."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import os
@@ -16,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 from pathlib import Path, PureWindowsPath
-from typing import IO, Final, TypeVar
+from typing import IO, Final
 
 from model.errors import Exit, Failure
 
@@ -44,7 +42,6 @@ PARALLEL_BYTES: Final = 8 << 20
 MAX_PROCESSES: Final = 4
 _START_METHOD: Final = "fork" if hasattr(os, "fork") and sys.platform != "darwin" else "spawn"
 """A forked process need not import everything again, but Windows cannot fork, and on macOS it is unsafe."""
-_Result = TypeVar("_Result")
 _FORMATS: Final = (
     "give the output of `Get-ClusterLog -Destination .`, or events as .evtx, XML, CSV, JSON or text from Event Viewer"
 )
@@ -141,9 +138,9 @@ def _reading(label: str) -> Iterator[None]:
         raise Failure(Exit.REFUSED, f"{label} is damaged: {error}", "copy the file again") from None
 
 
-def read_all(
-    sources: Sequence[Source], reader: Callable[[Source], _Result], done: Callable[[int], object] = lambda _: None
-) -> list[_Result | Failure]:
+def read_all[Result](
+    sources: Sequence[Source], reader: Callable[[Source], Result], done: Callable[[int], object] = lambda _: None
+) -> list[Result | Failure]:
     """Return, for each source, the result of `reader` or the Failure that it raised.
 
     Large sources are read in parallel, so `reader` and its results must be picklable. `done` is called with the size of
@@ -170,7 +167,7 @@ def read_all(
     return [outcome[0] if len(outcome) == 1 else Failure(*outcome) for outcome in map(outcomes.__getitem__, sources)]
 
 
-def _attempt(reader: Callable[[Source], _Result], source: Source) -> tuple[_Result] | tuple[Exit, str, str]:
+def _attempt[Result](reader: Callable[[Source], Result], source: Source) -> tuple[Result] | tuple[Exit, str, str]:
     """Return the result or the arguments of the Failure, which cannot be pickled itself."""
     try:
         return (reader(source),)

@@ -1,7 +1,5 @@
 """The names that PowerShell and Event Viewer, in their most common languages, give to an event's fields and levels."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _FIELDS: Final = {

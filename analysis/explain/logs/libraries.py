@@ -1,7 +1,5 @@
 """The optional libraries of `hvc explain`."""
 
-from __future__ import annotations
-
 from importlib import import_module
 
 

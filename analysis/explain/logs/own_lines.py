@@ -3,8 +3,6 @@
 The recorded reason serves as the event's description.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Log levels are ignored, because the same message can be ERR in one version and W
 docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

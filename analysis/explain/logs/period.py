@@ -1,7 +1,5 @@
 """The period that `--since` and `--until` choose."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass

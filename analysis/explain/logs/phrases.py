@@ -3,24 +3,21 @@
 ahocorasick-rs is optional, because it has no wheel for some systems. Without it the results are the same, but slower.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from itertools import groupby
-from typing import Generic, TypeAlias, TypeVar
+from typing import TypeAlias
 
 from .libraries import is_usable
 
-_Item = TypeVar("_Item")
 BlockSearch: TypeAlias = Callable[[bytes], list[tuple[int, int, int]]]
 """Returns the index of the phrase, the start and the end of each match."""
 
 
-class PhraseIndex(Generic[_Item]):
+class PhraseIndex[Item]:
     """Items that are each identified by a phrase. Several items may share a phrase."""
 
-    def __init__(self, items: Iterable[tuple[str, _Item]]) -> None:
+    def __init__(self, items: Iterable[tuple[str, Item]]) -> None:
         self._phrases, self._items = zip(*items, strict=True)
         self._searcher = None
         if is_usable("ahocorasick_rs"):
@@ -28,7 +25,7 @@ class PhraseIndex(Generic[_Item]):
 
             self._searcher = AhoCorasick(self._phrases)
 
-    def find(self, text: str) -> list[_Item]:
+    def find(self, text: str) -> list[Item]:
         """Return the items whose phrase is in `text`, in the order in which they were given."""
         if self._searcher is None:
             return [item for phrase, item in zip(self._phrases, self._items, strict=True) if phrase in text]

@@ -11,8 +11,6 @@ and is skipped if it has none. No order of the lines is assumed: the sections of
 files are often concatenated. Sources: docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from bisect import bisect

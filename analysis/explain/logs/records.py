@@ -1,7 +1,5 @@
 """The records that every reader produces, whatever the format of the file."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

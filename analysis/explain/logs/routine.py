@@ -3,8 +3,6 @@
 A message that is in neither list and that no rule recognises counts as not understood.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ To support a new line, add a row here and a sample log to the tests. In the text
 and {here} is the node that wrote the log. Sources: docs/how-to/explain.md.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

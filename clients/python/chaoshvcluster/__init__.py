@@ -16,8 +16,6 @@ The toolkit supplies `configuration`. Its key `hvcluster` is the address of a la
 uses the lab that `control` started, or else the default address. An error marks the activity as failed.
 """
 
-from __future__ import annotations
-
 from chaoslib.discovery.discover import discover_actions, discover_probes, initialize_discovery_result
 from chaoslib.types import Discovery
 

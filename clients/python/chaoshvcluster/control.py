@@ -1,7 +1,5 @@
 """A control that starts a lab before an experiment and stops it afterwards."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from chaoslib.exceptions import InterruptExecution

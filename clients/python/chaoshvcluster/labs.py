@@ -1,7 +1,5 @@
 """Selects the lab that an experiment runs against."""
 
-from __future__ import annotations
-
 from chaoslib.types import Configuration
 
 from hvcluster_client import Lab

@@ -1,7 +1,5 @@
 """Actions that combine several API calls."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from chaoslib.types import Configuration

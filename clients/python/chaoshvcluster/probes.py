@@ -4,8 +4,6 @@ If a probe returns False before the experiment's method runs, the Chaos Toolkit 
 status 0 (seen in version 1.19.0). A CI job would then pass even though the cluster never came up.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

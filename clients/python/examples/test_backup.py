@@ -1,7 +1,5 @@
 """Test a backup tool against a live migration and a host failure. Replace `backup` with your own tool."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """A Nagios-style check that distinguishes a failed node from a failed cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from hvcluster_client import Lab

@@ -1,7 +1,5 @@
 """The HTTP transport: sends requests, decodes responses into `models`, and turns RFC 9457 problems into exceptions."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import json
@@ -9,7 +7,7 @@ import ssl
 import typing
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from types import UnionType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import httpx2
 
@@ -17,8 +15,6 @@ from .calls import AsyncCalls, Calls
 from .credentials import Server
 from .errors import LabError, LabTimeoutError, UnreachableError, from_exit_code
 from .models import Fact
-
-T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 120.0
 """The request timeout. It is long enough for a drain, which is the slowest request."""
@@ -34,7 +30,7 @@ class Connection(Calls):
         self.api = server.api
         self._http = httpx2.Client(**_client_options(server))
 
-    def _send(
+    def _send[T](
         self, returns: type[T], method: str, path: str, *, query: Mapping[str, Any] | None = None, body: Any = None
     ) -> T:
         try:
@@ -85,7 +81,7 @@ class AsyncConnection(AsyncCalls):
         self.api = server.api
         self._http = httpx2.AsyncClient(**_client_options(server))
 
-    async def _send(
+    async def _send[T](
         self, returns: type[T], method: str, path: str, *, query: Mapping[str, Any] | None = None, body: Any = None
     ) -> T:
         try:

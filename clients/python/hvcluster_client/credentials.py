@@ -1,7 +1,5 @@
 """Finds the token and the CA of an API. Each running server keeps them in a file that only its owner can read."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

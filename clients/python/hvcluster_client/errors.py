@@ -1,7 +1,5 @@
 """The client's exceptions. All derive from `LabError`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from .models import VerdictReport

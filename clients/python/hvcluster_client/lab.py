@@ -1,7 +1,5 @@
 """`Lab` and `AsyncLab`: the API calls, plus methods that start a lab, wait for it and reset it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -9,7 +7,7 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, Self, TypedDict, TypeVar, Unpack
+from typing import Final, Self, TypedDict, Unpack
 
 from . import credentials, powershell
 from .connection import AsyncConnection, Connection
@@ -28,7 +26,6 @@ WATCH_TIMEOUT_S: Final = 600.0
 CHAOS_S: Final = 120.0
 POWERSHELL_TIMEOUT_S: Final = 120.0
 Condition = Callable[[ClusterStatus], object]
-Named = TypeVar("Named", Group, Node)
 
 
 class LabOptions(TypedDict, total=False):
@@ -661,7 +658,7 @@ class AsyncLab(AsyncConnection):
         await self.close()
 
 
-def _find(kind: str, name: str, items: Sequence[Named]) -> Named:
+def _find[Named: (Group, Node)](kind: str, name: str, items: Sequence[Named]) -> Named:
     for item in items:
         if item.name.lower() == name.lower():
             return item

@@ -1,7 +1,5 @@
 """Generates a simple lab file from the options of `Lab.up`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 

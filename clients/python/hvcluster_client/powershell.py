@@ -1,7 +1,5 @@
 """Runs PowerShell as a node of a lab, through `hvc pwsh`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

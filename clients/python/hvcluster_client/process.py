@@ -1,7 +1,5 @@
 """Runs `hvc serve`. The lab stops when its standard input closes, so it never outlives this process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -9,8 +9,6 @@ call `Lab.reset` before and after each test, and never stop or replace the lab, 
 marker describes a lab of its own is skipped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Generator, Iterator

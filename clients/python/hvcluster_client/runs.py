@@ -1,7 +1,5 @@
 """Follows a watch or a chaos run from its start to its verdict."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Formats a lab's state and recent facts for a test report."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

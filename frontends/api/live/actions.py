@@ -5,10 +5,9 @@ is derived from its function in `orchestrator.operate`: parameter names, default
 docstring is the description of the route; see `frontends.api.reference`.
 """
 
-from __future__ import annotations
-
 import inspect
 import typing
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from types import NoneType
@@ -18,7 +17,6 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from model.operations import OPERATIONS, Operation
 from model.scenario.faults import Fault, interactive_faults, request_key
-from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.cluster import nodes
 from orchestrator.operate.done import OperationResult, Wait
@@ -69,11 +67,12 @@ def _of_definition(kind: type[Operation | Fault]) -> Action:
 
 
 def _of_function(name: str, kind: str, function: Callable[..., Awaitable[OperationResult]]) -> Action:
-    hints = typing.get_type_hints(function, localns={"Observer": Observer, "Driver": Driver}, include_extras=True)
-    parameters = inspect.signature(function).parameters
+    # The types of the injected parameters may be imported only for type checking.
+    parameters = inspect.signature(function, annotation_format=Format.FORWARDREF).parameters
     fields: dict[str, Any] = {}
     for key in (parameter for parameter in parameters if parameter not in _INJECTED):
-        hint, *notes = get_args(hints[key]) if get_origin(hints[key]) is Annotated else (hints[key],)
+        annotation = parameters[key].annotation
+        hint, *notes = get_args(annotation) if get_origin(annotation) is Annotated else (annotation,)
         default = parameters[key].default
         fields[key] = _field(hint, ... if default is inspect.Parameter.empty else default, *notes)
 

@@ -5,8 +5,6 @@ arriving, it corrects the scene with a full snapshot. Monitoring never changes t
 to appear, and reconnects when the lab is restarted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
@@ -410,7 +408,7 @@ async def _served_fencing_token(session: aiohttp.ClientSession, address: Address
     try:
         async with session.get(f"http://{address}/") as response:
             return int((await response.json())["fencing_token"]) if response.status == 200 else 0
-    except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError):
+    except aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError:
         return 0
 
 

@@ -4,8 +4,6 @@ A fact changes only the part of the scene that it describes; nothing is inferred
 nothing, so it appears as Down only when another node reports it as down.
 """
 
-from __future__ import annotations
-
 import copy
 import heapq
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The watches and chaos runs of a server. Each is a `ChaosRun` in a task that outlives the request that started it."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import tempfile

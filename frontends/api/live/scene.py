@@ -4,10 +4,7 @@ Scenes are built from a snapshot of a running lab (`from_snapshot`) or from reco
 same format, so pages need not know the source.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-
 from typing import TypedDict
 
 from model.cluster.definition import ClusterDefinition, Role

@@ -4,8 +4,6 @@ When the console restarts, it first reads the facts that the nodes have stored, 
 previous values.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The `hvcluster_*` series, which have no equivalent in windows_exporter."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final

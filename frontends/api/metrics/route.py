@@ -1,7 +1,5 @@
 """Serves /metrics. A scrape uses the cached snapshot and one query to the array, so it puts no load on the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Follows the `mscluster` collector of version 0.31.8. docs/reference/metrics.md lists the omitted series.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """Assignments to the properties of cluster objects. Each becomes an operation of `model.operations`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -142,7 +140,7 @@ def _convert(target: Object, values: Mapping[str, Any], converters: Converters) 
             key, convert = converters[name]
             try:
                 found[key] = convert(value)
-            except (TypeError, KeyError, ValueError, OverflowError):
+            except TypeError, KeyError, ValueError, OverflowError:
                 raise Failure(Exit.USAGE, f"{value!r} is not a valid value for {name}") from None
         elif name not in current or current[name] != value:
             remedy = f"a lab has one value for the whole cluster; change it with `hvc set cluster {name}=VALUE`"

@@ -1,7 +1,5 @@
 """Runs WQL queries and methods on the built-in CIM classes and on those of the lab file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

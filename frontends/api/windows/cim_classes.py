@@ -1,7 +1,5 @@
 """The CIM classes of the cluster and of Hyper-V. Each is another view of the objects that the cmdlets return."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias

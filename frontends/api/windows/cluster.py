@@ -3,8 +3,6 @@
 Keys in PascalCase are Windows properties. Keys in snake_case hold what other cmdlets return for the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

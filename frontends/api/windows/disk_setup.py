@@ -1,7 +1,5 @@
 """How each LUN is partitioned and formatted. This is a record for scripts: nothing is written to the LUN."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The numbers of the enums in the FailoverClusters module, by the names that `hvc get` prints."""
 
-from __future__ import annotations
-
 from typing import Final
 
 UNKNOWN: Final = -1

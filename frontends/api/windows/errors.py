@@ -1,7 +1,5 @@
 """The error that Windows Server reports for each failure. The codes and texts are those of winerror.h."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pydantic import BaseModel

@@ -4,8 +4,6 @@ The files go through the role's WebDAV service, so they are fenced and fail over
 shares are only a record for scripts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Mapping
@@ -338,5 +336,5 @@ async def _attempt(
     try:
         async with aiohttp.request(method, url, data=body, headers=headers, timeout=timeout) as response:
             return _Reply(response.status, response.headers.get("ETag", "").strip('"'), await response.read())
-    except (aiohttp.ClientError, OSError, TimeoutError):
+    except aiohttp.ClientError, OSError, TimeoutError:
         return None

@@ -3,8 +3,6 @@
 A host's own drives are in `frontends.api.computers`: they are available whenever the host is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.cluster import identity

@@ -1,7 +1,5 @@
 """The files of the shared volumes and of the VMs. A PowerShell session creates them in its drives from this list."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import ntpath

@@ -1,7 +1,5 @@
 """What a host remembers: when it and its VMs started, and its event log. All of it is read from the recorded facts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

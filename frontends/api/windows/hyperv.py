@@ -1,7 +1,5 @@
 """The objects of the Hyper-V module: one host, and the VMs that are registered on it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The private properties of cluster objects, as Get-ClusterParameter lists them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

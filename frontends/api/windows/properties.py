@@ -4,8 +4,6 @@ Properties that are not emulated have their documented defaults. A property is o
 lacks it, or if its default is not documented.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

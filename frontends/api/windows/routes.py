@@ -1,7 +1,5 @@
 """The routes under /api/v1/windows. docs/reference/windows-api.md describes the objects."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Annotated, Any, Final, Literal

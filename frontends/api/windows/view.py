@@ -1,7 +1,5 @@
 """What one node sees: the cluster if its service has quorum, and its own host if it responds at all."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Names and strings compare without regard to case. A comparison with a null property is false.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import operator
 import re
@@ -184,6 +182,6 @@ def _compare(test: Callable[[Any, Any], bool], actual: object, wanted: str | flo
     try:
         if isinstance(actual, int | float):
             return test(actual, float(_KEYWORDS.get(str(wanted), wanted)))  # type: ignore[arg-type]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     raise invalid(f"{wanted!r} does not have the type of its property")

@@ -1,7 +1,5 @@
 """`hvc checkpoint` and `hvc vm restore`: return a VM to an earlier state, or export one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hvc connect`: attach to the serial console of a real VM."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

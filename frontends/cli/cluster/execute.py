@@ -1,7 +1,5 @@
 """`hvc exec`: run a command in the guest of a real VM."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """`hvc get`: list the objects of a cluster or its array, one subcommand per kind."""
 
-from __future__ import annotations
-
 import asyncio
 import ntpath
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Commands that move groups and take them online or offline."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import click

@@ -1,7 +1,5 @@
 """Commands that print logs: `hvc log`, `hvc get log`, `hvc get event` and `hvc get journal`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

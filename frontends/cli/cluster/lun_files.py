@@ -1,7 +1,5 @@
 """`hvc lun ls`, `check` and `extract`: read a LUN's file without a lab."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Commands for node maintenance and cluster membership."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 

@@ -1,7 +1,5 @@
 """`hvc probe`: measure the downtime that a client sees, and verify its writes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

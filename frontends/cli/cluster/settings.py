@@ -3,8 +3,6 @@
 Of the former, only `hvc set quorum` is written by hand, because it has the options of the cmdlet.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

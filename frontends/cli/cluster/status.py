@@ -1,7 +1,5 @@
 """`hvc status` and `hvc wait`: show the health of a lab, or wait until it is healthy."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,13 +1,11 @@
 """`hvc vhd`: change virtual disks, and exchange them with other tools."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys
 from collections.abc import Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -26,7 +24,6 @@ from runtime.process import loop
 if TYPE_CHECKING:
     from orchestrator.disks.exports import ExportedDisk
 
-T = TypeVar("T")
 FORCE = click.option("--force", is_flag=True, help="Overwrite existing files.")
 FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -49,7 +46,7 @@ def _bytes(size: str) -> int:
     return count
 
 
-async def until_stopped(work: Coroutine[Any, Any, T]) -> T:
+async def until_stopped[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work`, cancelling it on a signal so that it can roll back and release the disk.
 
     Repeated signals are ignored: the `timeout` command sends two, and exiting on the second would leave the VM offline.

@@ -1,7 +1,5 @@
 """`hvc vm`: actions on whole VMs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

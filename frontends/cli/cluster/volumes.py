@@ -1,7 +1,5 @@
 """`hvc volume` and `hvc lun`: the state and space of Cluster Shared Volumes, and whole LUNs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

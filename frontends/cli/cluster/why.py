@@ -1,7 +1,5 @@
 """`hvc why`: explain the state of a VM, role or node."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

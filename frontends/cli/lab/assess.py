@@ -1,7 +1,5 @@
 """`hvc assess`: assess the failures of a lab file or of the running lab."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """`hvc chaos`: attack a running lab, and give a verdict."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """The schedule and the history of `hvc chaos`. A run replaces only what a finished run has written."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`hvc compose`: internal commands that the containers of compose.yaml run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

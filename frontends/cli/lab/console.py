@@ -1,7 +1,5 @@
 """`hvc console`: serve the web console and the HTTP API on one port."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

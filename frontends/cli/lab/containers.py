@@ -1,7 +1,5 @@
 """Labs in containers: the work of `hvc new compose`, `hvc up --compose` and `hvc down --compose`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

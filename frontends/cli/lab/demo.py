@@ -1,7 +1,5 @@
 """`hvc demo`: run one of the narrated demos in `orchestrator.demos`."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

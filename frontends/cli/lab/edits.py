@@ -1,7 +1,5 @@
 """The part of `hvc up` that applies an edited lab file, and prints its plan."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import shlex

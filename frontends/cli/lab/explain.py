@@ -1,7 +1,5 @@
 """`hvc explain`: analyse the logs of a real Windows cluster."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence

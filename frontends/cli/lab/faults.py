@@ -3,12 +3,10 @@
 Only irregular options are written here: flags that select a value of a field, and `heal --all`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import click
 
@@ -49,7 +47,6 @@ _EXPLAINED: Final = {
 }
 """The arguments whose forms the help lists."""
 _WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess, WipeNode, BreakVm)
-_FaultT = TypeVar("_FaultT", bound=TargetedFault)
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
@@ -72,7 +69,9 @@ async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> N
             await member(driver, fault.target)
 
 
-def _take_each(selector: LabSelector, chosen: Sequence[_FaultT], take: Callable[[_FaultT], None]) -> None:
+def _take_each[FaultT: TargetedFault](
+    selector: LabSelector, chosen: Sequence[FaultT], take: Callable[[FaultT], None]
+) -> None:
     """Take each target, as Docker does, also after one is refused. Raises Failure with all refusals at the end."""
     if len(chosen) > 1:
         driver = current_driver(selector) if isinstance(chosen[0], BreakVm) else selector.driver()

@@ -3,8 +3,6 @@
 A lab or scenario file may come from an untrusted source, so running it requires `--trust` unless this list is empty.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Import a real or planned cluster: `hvc import`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

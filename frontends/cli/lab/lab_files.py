@@ -1,7 +1,5 @@
 """Create, read and check lab files: `hvc new` and `hvc check`."""
 
-from __future__ import annotations
-
 import contextlib
 import difflib
 import json
@@ -361,7 +359,7 @@ def _read_if_scenario(file: Path) -> Scenario | None:
 
     try:
         _, document = parse_toml(file.read_bytes())
-    except (OSError, TomlSyntaxError):
+    except OSError, TomlSyntaxError:
         return None
     if "cluster" in document or not document.keys() & {"why", "step", "lab"}:
         return None

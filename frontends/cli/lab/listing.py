@@ -1,7 +1,5 @@
 """`hvc labs`: list the labs on this machine."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

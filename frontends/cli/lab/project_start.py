@@ -6,8 +6,6 @@ services as they were, and `ready` reports the reason. `ready` then applies an e
 another lab file than the project's own (see `project_ownership`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import os

@@ -3,8 +3,6 @@
 Monitoring systems run this command for every check, so all sessions of a local lab share one API process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

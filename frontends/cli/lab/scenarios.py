@@ -1,7 +1,5 @@
 """`hvc run`: run scenario files on real processes or in containers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -151,9 +149,9 @@ def _read_for_new_labs(files: Sequence[Path], lab_file: Path | None, *, trust: b
     lab = read_lab(lab_file) if lab_file else None
     scenarios = [read_scenario(file, lab) for file in files]
     if lab_file is not None and lab is not None:
-        require(lab_request(lab_file, lab), *map(request_without_lab, files, scenarios), consent=trust)
+        require(lab_request(lab_file, lab), *map(request_without_lab, files, scenarios, strict=True), consent=trust)
     else:
-        require(*map(scenario_request, files, scenarios), consent=trust)
+        require(*map(scenario_request, files, scenarios, strict=True), consent=trust)
     return [replace(scenario, lab=secured(scenario.lab, requested=secure)) for scenario in scenarios]
 
 
@@ -170,7 +168,7 @@ def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool)
     with reporting(progress):
         lab = asyncio.run(current_lab())
     scenarios = [read_scenario(file, lab) for file in files]
-    require(*map(request_without_lab, files, scenarios), consent=trust)
+    require(*map(request_without_lab, files, scenarios, strict=True), consent=trust)
     return scenarios
 
 

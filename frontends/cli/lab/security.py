@@ -1,7 +1,5 @@
 """`hvc security`: show and renew a lab's credentials."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

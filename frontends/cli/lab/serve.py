@@ -1,7 +1,5 @@
 """`hvc serve`: run a lab and its HTTP API for a parent program, such as `hvcluster-client`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

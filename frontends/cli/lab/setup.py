@@ -1,7 +1,5 @@
 """Start and stop labs: `hvc up` and `hvc down`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

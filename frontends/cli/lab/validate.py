@@ -1,7 +1,5 @@
 """`hvc cluster test`: run the checks in `orchestrator.validation` and write a report."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

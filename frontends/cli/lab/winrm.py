@@ -1,7 +1,5 @@
 """Starts the WinRM service for `hvc up --winrm`, and prints its endpoints with `hvc get inventory`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

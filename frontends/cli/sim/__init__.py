@@ -1,7 +1,5 @@
 """The command group `hvc sim`. Its subcommands import the simulator, so they load on demand."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """`hvc sim explore`: run a campaign of random fault schedules, and report its coverage and failures."""
 
-from __future__ import annotations
-
 import json
 import sys
 import textwrap

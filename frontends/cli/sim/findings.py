@@ -1,7 +1,5 @@
 """Print the history of a single seed, and shrink a failing seed to a minimal reproduction."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """`hvc sim replay`: run a scenario again and compare the result with its saved trace."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

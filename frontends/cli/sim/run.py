@@ -1,7 +1,5 @@
 """`hvc sim run`: run scenario files in virtual time."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Callbacks for click's `shell_complete` that complete the names of local labs and their parts."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING

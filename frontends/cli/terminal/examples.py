@@ -1,7 +1,5 @@
 """The example labs, scenarios and failure rates that ship with hvcluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

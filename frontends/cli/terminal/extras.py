@@ -1,7 +1,5 @@
 """Checks that the optional dependencies of a command are installed."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Final
 

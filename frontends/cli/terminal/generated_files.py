@@ -1,7 +1,5 @@
 """Generated TOML files that a user may edit. Each ends with a checksum, so that a later run can tell."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 

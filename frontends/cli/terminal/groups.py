@@ -1,7 +1,5 @@
 """Click command groups that suggest similar names and load their subcommands on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

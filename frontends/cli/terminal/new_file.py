@@ -1,7 +1,5 @@
 """Write a generated file without replacing one by accident."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.errors import Exit, Failure

@@ -1,7 +1,5 @@
 """Derives `hvc` commands from the definitions of operations and faults."""
 
-from __future__ import annotations
-
 import asyncio
 import tomllib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Options shared by many commands, and the selection of the lab that a command acts on."""
 
-from __future__ import annotations
-
 import json
 import math
 import os
@@ -12,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
@@ -32,7 +30,6 @@ if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
     from orchestrator.operate.done import OperationResult
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 _COMMAND: Final = re.compile(
     "`(hvc (?![^`]*--help|vhd (?:build|check|create|inspect)|lun (?:check|extract|ls)|security issue)"
@@ -286,7 +283,7 @@ def names_project() -> bool:
     return source is ParameterSource.COMMANDLINE and not os.environ.get("HVC_INSIDE")
 
 
-def lab_options(command: F) -> F:
+def lab_options[F: Callable[..., Any]](command: F) -> F:
     """Add `--lab`, `--state`, `--compose` and `--project` to a command, and pass them to it as `selector`.
 
     The command's waits are reported on standard error.
@@ -382,7 +379,7 @@ def print_result(selector: LabSelector, done: OperationResult) -> None:
     click.echo(json.dumps({key: values[key] for key in keys}))
 
 
-def _json_option_for(*keys: str) -> Callable[[F], F]:
+def _json_option_for[F: Callable[..., Any]](*keys: str) -> Callable[[F], F]:
     def remember(context: click.Context, _parameter: click.Parameter, given: bool) -> None:
         context.meta[_JSON_KEYS] = keys if given else None
 

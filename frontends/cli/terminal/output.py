@@ -1,7 +1,5 @@
 """Format rows as a PowerShell-style table, JSON, YAML or a list of names."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Options that name a report file, and the JUnit report of commands that run scenarios."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

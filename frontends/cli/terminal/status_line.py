@@ -1,7 +1,5 @@
 """Shows progress on one line of the terminal."""
 
-from __future__ import annotations
-
 import sys
 
 from model.formats.control_characters import escape_controls

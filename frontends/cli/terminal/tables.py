@@ -3,8 +3,6 @@
 The layout fits 80 columns. Long lists are shortened to the rows that need attention unless `show_all` is set.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Final

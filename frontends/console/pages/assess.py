@@ -1,7 +1,5 @@
 """The Assess page: the report and the advice of `hvc assess` for the displayed cluster."""
 
-from __future__ import annotations
-
 import html
 from typing import Final
 

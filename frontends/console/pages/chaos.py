@@ -1,7 +1,5 @@
 """Starts watches and chaos runs, and shows their verdicts and reports. The runs are those of the HTTP API."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from functools import partial

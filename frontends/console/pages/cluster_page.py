@@ -1,7 +1,5 @@
 """What the overview and the tables have in common: the toolbar, the details drawer, and the results of actions."""
 
-from __future__ import annotations
-
 import html
 from abc import ABC, abstractmethod
 from collections.abc import Iterator

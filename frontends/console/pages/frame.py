@@ -1,7 +1,5 @@
 """The layout that all pages share: navigation, health, the theme switch, and live updates."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import html
@@ -17,7 +15,7 @@ from frontends.console.pages import permission
 from frontends.console.pages.widgets import VERSIONS, health_pill, pill, replayed_health_pill
 from frontends.console.state.recordings import SimulatorRun
 from frontends.console.state.scene_health import lab_state_of
-from frontends.console.state.viewable import S, Viewable, ViewSource
+from frontends.console.state.viewable import Viewable, ViewSource
 from model.status.health import problems, summarize, verdict
 
 STYLE: Final = Path(__file__).with_name("style.css")
@@ -176,7 +174,9 @@ async def _next_batch(more: asyncio.Event) -> None:
     more.clear()
 
 
-def follow(source: ViewSource[S], changed: Callable[[S], Awaitable[None] | None], gone: Callable[[], None]) -> None:
+def follow[S: Viewable](
+    source: ViewSource[S], changed: Callable[[S], Awaitable[None] | None], gone: Callable[[], None]
+) -> None:
     """Call `changed` now and after every change, and `gone` when no lab is running, until the page is closed."""
     client = ui.context.client
     slot = ui.context.slot

@@ -1,7 +1,5 @@
 """The list of lessons, and the page that shows a running lesson next to the diagram of its lab."""
 
-from __future__ import annotations
-
 import html
 import re
 from functools import partial

@@ -1,7 +1,5 @@
 """The overview: notices about what is wrong, key figures, the clients' requests, the topology and recent events."""
 
-from __future__ import annotations
-
 import html
 import time
 from functools import partial

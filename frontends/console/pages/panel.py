@@ -1,7 +1,5 @@
 """The details of the selected item: its state, the reasons for it, and its actions."""
 
-from __future__ import annotations
-
 import html
 import itertools
 from collections.abc import Iterable

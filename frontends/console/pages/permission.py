@@ -1,7 +1,5 @@
 """Keeps a read-only visitor from acting on the lab, on lessons, and on the simulations that all visitors share."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Coroutine
 from inspect import isawaitable

@@ -1,7 +1,5 @@
 """The quorum calculator: fail nodes or sites, or cut them off, and see which side keeps quorum and why."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from html import escape
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the actions that a visitor clicks, and shows their results and errors."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 from collections import Counter

@@ -1,7 +1,5 @@
 """The parts that the Assess and What if pages share: progress and the replay of a result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The chart of the timeline: one row of state bars per object, on a time axis that can be zoomed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from nicegui import events, ui

@@ -1,7 +1,5 @@
 """A strip for each VM and role, with a mark for each request of its client."""
 
-from __future__ import annotations
-
 import time
 from html import escape
 from typing import Final

@@ -1,7 +1,5 @@
 """The tables of VMs and roles, nodes, storage, networks and events."""
 
-from __future__ import annotations
-
 import html
 from collections import Counter
 from collections.abc import Callable

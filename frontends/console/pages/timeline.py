@@ -1,7 +1,5 @@
 """The timeline page: incidents, the state of each object over time, and each VM's downtime."""
 
-from __future__ import annotations
-
 import bisect
 import math
 import time

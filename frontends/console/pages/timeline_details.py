@@ -3,8 +3,6 @@
 Buttons carry a `data-value` attribute, which the page receives when they are clicked.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """The dialogs that create a VM, and that set the priority and the owners of a VM or role."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The What if page: predictions of single failures and pairs from the cluster's current state, side by side."""
 
-from __future__ import annotations
-
 import html
 from typing import Final
 

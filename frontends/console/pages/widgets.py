@@ -1,7 +1,5 @@
 """Widgets and labels that several pages use."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Callable, Mapping
 from typing import Final

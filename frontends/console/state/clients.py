@@ -4,8 +4,6 @@ They only read, so any visitor may cause them, and they can neither fill a disk 
 All pages share them. Nothing is stored on disk, and they stop when no page has shown them for IDLE_S.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

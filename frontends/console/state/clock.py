@@ -1,7 +1,5 @@
 """The console's clock: the time of day in UTC, as in `hvc log`, and durations as they were measured."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.formats.wording import format_duration

@@ -1,7 +1,5 @@
 """The actions that the console offers for each item, with their `hvc` commands and why they are not possible."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Describes the virtual disks and the checkpoints of a VM or LUN for its panel."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The events of a monitored lab and its guest clusters."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Turns a cluster's facts into timeline rows, and groups the changes in those rows into incidents."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from dataclasses import dataclass, field

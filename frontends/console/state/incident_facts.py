@@ -4,8 +4,6 @@ This is the inverse of `analysis.explain.logs.own_lines`. Only the initial state
 member at the start of the logs unless its first event shows it starting or joining.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final

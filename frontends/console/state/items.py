@@ -3,8 +3,6 @@
 The kinds are node, site, rack, group, lun, witness, network (a VM network), process (san, bus-A, ...) and event.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from typing import Final, NamedTuple

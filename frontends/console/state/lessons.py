@@ -4,8 +4,6 @@ A lesson's lab stops when this process exits. The lab is stored in a folder that
 cannot be confused with the user's own labs. One lesson runs at a time, and all visitors share it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

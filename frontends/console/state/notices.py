@@ -3,8 +3,6 @@
 The notices explain the problems that `model.status.health` finds; they do not decide whether the lab is healthy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

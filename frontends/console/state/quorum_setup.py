@@ -1,7 +1,5 @@
 """Describes a running lab or a recording for the quorum calculator."""
 
-from __future__ import annotations
-
 from analysis.quorum.situation import Setup
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene

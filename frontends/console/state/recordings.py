@@ -1,7 +1,5 @@
 """Finished recordings that the console can show like a lab: simulator runs, and incidents from real cluster logs."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import contextlib

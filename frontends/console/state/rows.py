@@ -4,8 +4,6 @@ A row maps each column heading to a text. It also has the item's `kind` and `nam
 does not sort by its text has a second entry, whose key ends in ORDER.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, TypeAlias
 

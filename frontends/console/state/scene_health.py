@@ -1,7 +1,5 @@
 """The health of a cluster at a past or simulated moment, for which there is no snapshot."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 All visitors share them, so they survive a visit to the timeline. At most MAX_PREDICTIONS + 2 simulator processes run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Finds the lab and the state from which the Assess and What if pages simulate."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,10 +1,8 @@
 """The interface that pages use to display either a running lab or a recording."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from frontends.api.live.playback import FactHistory
 from frontends.api.live.scene import Scene
@@ -32,10 +30,7 @@ class Viewable(Protocol):
         """Call `listener` after every change while the context is active."""
 
 
-S = TypeVar("S", bound=Viewable, covariant=True)
-
-
-class ViewSource(Protocol[S]):
+class ViewSource[S: Viewable](Protocol):
     """Provides the cluster that a page displays."""
 
     @property

@@ -1,23 +1,20 @@
 """Runs simulations in a separate process, so that they never block the console."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from model.errors import Exit, Failure
 from runtime.process.python_child import safe_multiprocessing
 
-T = TypeVar("T")
 Report: TypeAlias = Callable[[Any], None]
 """Passes a picklable value from the process to the console."""
 
 
-async def in_process(work: Callable[[Report], T], report: Report = lambda _: None) -> T:
+async def in_process[T](work: Callable[[Report], T], report: Report = lambda _: None) -> T:
     """Call the picklable function `work` in a new process, and return its result. Cancelling kills the process.
 
     Raises Failure if `work` raises an exception, or if the process dies.
@@ -37,7 +34,7 @@ async def in_process(work: Callable[[Report], T], report: Report = lambda _: Non
             if kind == "error":
                 raise Failure(Exit.FAILED, *value)
             report(value)
-    except (EOFError, OSError):
+    except EOFError, OSError:
         raise Failure(Exit.FAILED, "the simulator process died", "check the free memory, and try again") from None
     finally:
         process.kill()

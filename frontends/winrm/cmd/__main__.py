@@ -1,7 +1,5 @@
 """cmd.exe as a program in a node's session. The arguments are /C, or --program to skip cmd.exe, and a command line."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Translates between the paths of a node's drive C: and the folder that holds it."""
 
-from __future__ import annotations
-
 import ntpath
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Passes a Windows exit code, which has 32 bits, from a process whose exit status has only eight."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """The internal commands that act on files. Each takes one file and the given switches, and raises OSError."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

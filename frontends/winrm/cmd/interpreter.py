@@ -6,8 +6,6 @@ the interpreter takes all branches and prepares each command, but runs only `set
 As in cmd.exe, a command has a result, which `&&`, `||` and /C use, and only some commands also set ERRORLEVEL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ntpath
 import operator

@@ -1,7 +1,5 @@
 """Chooses and runs the programs that a command line can start."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Parses the command lines of cmd.exe and of the programs that it starts. Nothing here has an effect."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,17 +1,13 @@
 """The parts of the definition of a fault."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
-from typing import ClassVar, Final, Protocol, Self, TypeAlias, TypeVar
+from typing import ClassVar, Final, Protocol, Self, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
 from model.operations.definition import ActionValue, NodeName, Ref
 from model.scenario.targets import TargetKind, target_kind
 from model.values import Value, replace
-
-_T = TypeVar("_T")
 
 NO_ARRAY: Final = "it takes away the only array"
 
@@ -58,7 +54,7 @@ class Chance(Protocol):
     @property
     def cluster(self) -> ClusterDefinition: ...
 
-    def choice(self, items: Sequence[_T]) -> _T: ...
+    def choice[T](self, items: Sequence[T]) -> T: ...
 
     def happens(self, probability: float) -> bool: ...
 

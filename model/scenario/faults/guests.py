@@ -1,7 +1,5 @@
 """The faults of several VMs at once, which test the cluster that their guests form."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 from typing import Annotated, ClassVar, Final
 

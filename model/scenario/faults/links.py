@@ -1,7 +1,5 @@
 """The faults of links. `model.links.names` reads their names, and `link_changes` applies them to a lab's table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Final, Self, TypeAlias, get_args
 

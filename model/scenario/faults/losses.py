@@ -1,7 +1,5 @@
 """What a cluster loses with a site or with cluster networks, whether they are killed or cut off."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The faults of processes: nodes, the array, brokers and the witness, alone or with their site or rack."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, ClassVar, Literal, TypeAlias
 

@@ -1,7 +1,5 @@
 """The faults of LUNs and of the paths to them. The array's own are those of the process `san`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, TypeAlias
 

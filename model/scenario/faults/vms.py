@@ -1,7 +1,5 @@
 """The faults of one VM or resource, and of the parts of a node that run them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Final
 

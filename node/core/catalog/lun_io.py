@@ -11,9 +11,7 @@ AND WRITE:
 After any failure, including a missing response, the writer starts again from the label.
 """
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 from model.cluster.vocabulary import BLOCK_BYTES, HEADER_BLOCKS, LunId
 from model.storage.catalog import Catalog, CatalogError, ListedDisk
@@ -23,8 +21,6 @@ from model.values import replace
 from node.core.disk.extents import grow_lun, holds_data, lun_blocks, pieces
 from node.core.disk.steps import DiskSteps, LunCommand
 from node.core.interface.procedure import Paths, Steps, send_scsi
-
-T = TypeVar("T")
 
 
 class CommandFailed(Exception):
@@ -52,7 +48,7 @@ class LunIo:
             raise CommandFailed(result)
         return result.payload
 
-    def _run(self, steps: DiskSteps[T]) -> Steps[T]:
+    def _run[T](self, steps: DiskSteps[T]) -> Steps[T]:
         payload = None
         while True:
             try:

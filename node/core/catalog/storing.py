@@ -1,7 +1,5 @@
 """Write the database's view of a LUN to its catalog, unless the LUN holds something that the database does not know."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.definition import VirtualDisk

@@ -1,7 +1,5 @@
 """The initial saved state of a node, in a new cluster or after its store was wiped."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from model.cluster.definition import NO_WITNESS, ClusterDefinition, initial_store_id

@@ -4,8 +4,6 @@ Every change to a user's disks, checkpoints or configuration gets a revision. No
 have stored that revision, so whatever a guest or an order has written is listed on its LUN.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """What the components of one node's cluster service have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

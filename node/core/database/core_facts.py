@@ -1,7 +1,5 @@
 """Records the facts for a change of the core groups, from the difference between two records."""
 
-from __future__ import annotations
-
 from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource
 from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
 from model.cluster.vocabulary import ResourceState

@@ -3,8 +3,6 @@
 It is deterministic, so equal logs produce equal databases. A command whose precondition fails has no effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from functools import lru_cache
 

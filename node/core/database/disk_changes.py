@@ -7,8 +7,6 @@ Three rules keep the database and the disks in step:
 3. After every command, `settle` gives each changed user the order or the instance that its disks still need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

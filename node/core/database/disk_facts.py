@@ -1,7 +1,5 @@
 """The facts that the leader records about virtual disks, checkpoints and orders."""
 
-from __future__ import annotations
-
 from model.cluster.definition import Role
 from model.cluster.vocabulary import GroupState
 from model.formats.counts import count

@@ -1,7 +1,5 @@
 """Applies an owner's report about virtual disks. The disks are the truth, and the database follows (decision 0059)."""
 
-from __future__ import annotations
-
 from model.cluster.definition import VirtualDisk
 from model.cluster.vocabulary import GroupState
 from model.storage.layers import LayerTree

@@ -10,8 +10,6 @@ The token with which a VM, volume or disk enters the cluster is also its id. No 
 partitions that have each forced quorum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import count, pairwise
 from typing import Final

@@ -1,7 +1,5 @@
 """The indexes that the cluster database keeps of its groups."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
 
 from .records import Group

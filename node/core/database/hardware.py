@@ -4,8 +4,6 @@ The database rejects a change that would leave a running or arriving VM on a hos
 avoids such a host, and a start on it fails, so no VM ever runs there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """The hosts of the lab, with their places and hardware (decision 0079)."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.definition import NodeDefinition

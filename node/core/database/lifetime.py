@@ -4,8 +4,6 @@ The database outlives its cluster. Tokens, keys and the past uses of LUNs carry 
 every reservation and every delayed write of this one.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from model.cluster.core_groups import CoreGroups

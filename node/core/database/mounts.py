@@ -4,8 +4,6 @@ The LUN says which disks, checkpoints and VMs exist. The database keeps only the
 other disk becomes a detached one, and keeps its checkpoints and its VM's configuration until the VM is registered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Records are serialized into snapshots by field name. Their methods return update
 apply them.
 """
 
-from __future__ import annotations
-
 from model.cluster.core_groups import CoreGroups
 from model.cluster.definition import (
     VOLUME_BLOCKS,

@@ -3,8 +3,6 @@
 The leader records one fact for each decision that it applies. Followers record a fact only when a node is lost.
 """
 
-from __future__ import annotations
-
 from model.cluster.force_epochs import epoch_of, format_epoch
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import DrainStatus, GroupState, Incarnation, NodeId, ResourceState

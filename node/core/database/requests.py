@@ -5,8 +5,6 @@ session's expiry, a request carries a commit index from before its first attempt
 been discarded, the request may have been decided already, and is never executed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.values import replace

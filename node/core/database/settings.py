@@ -1,7 +1,5 @@
 """The current cluster properties: the initial values plus operators' changes from the database."""
 
-from __future__ import annotations
-
 from model.cluster.properties import Changes, Properties, with_changes
 
 

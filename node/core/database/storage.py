@@ -1,7 +1,5 @@
 """The part of the cluster database that tracks the state and the use of volumes."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import LunId
 from model.storage.space import Space
 from model.values import replace

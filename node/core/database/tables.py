@@ -1,7 +1,5 @@
 """What the parts of the cluster database, such as `Disks`, may use of the whole."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from model.cluster.definition import ClusterRecord, Role

@@ -1,7 +1,5 @@
 """Gives a stored snapshot the present format, before a node uses it or sends it to another."""
 
-from __future__ import annotations
-
 import json
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition

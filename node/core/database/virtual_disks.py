@@ -6,8 +6,6 @@ that no operator sees, so a node fences and changes a detached disk exactly as i
 This module answers questions. `disk_changes` and `disk_reports` apply the commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final

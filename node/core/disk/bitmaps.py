@@ -1,7 +1,5 @@
 """The bitmaps of one disk's differencing layers, with a bounded cache. Bits are only ever set."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -10,8 +10,6 @@ A running VM that has lost a disk may be frozen (Paused-Critical) instead of pow
 until the disk responds, and clients wait as they would for a slow disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ No reader sees the copies before that commit: a move's target is not in the tree
 the child hides. So the job stores no progress, and starts again after a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

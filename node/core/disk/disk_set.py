@@ -1,7 +1,5 @@
 """All the disks of one VM instance: opening them, routing a guest's requests, saved state, and reporting."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

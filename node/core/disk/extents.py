@@ -1,7 +1,5 @@
 """Steps on ranges of a thinly provisioned LUN. For `optional`, see `LunCommand`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

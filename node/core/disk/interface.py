@@ -1,7 +1,5 @@
 """The requests that a guest sends to its disks, and the effects of the disk layer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeAlias
 

@@ -7,8 +7,6 @@
 Every write has FUA. A flush could not vouch for a cached write, because the array may have lost power in between.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TypeAlias

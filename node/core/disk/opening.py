@@ -1,7 +1,5 @@
 """Read the anchor of a fenced disk, and decide whether this is the disk (decision 0036)."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BLOCKS
 from model.storage.disk_format import SLOTS, Claim, base_footer, current_tree, encode_slot, has_lost_commit, newest_slot
 from model.storage.layers import HEADER_BLOCKS, LayerTree, sectors_on_own_lun

@@ -3,19 +3,15 @@
 When the VM stops, its generators are dropped wherever they are, as in a crash. They must not use `finally`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from model.cluster.vocabulary import LunId
 from model.storage.scsi import Command
 from model.values import Value
 
 from .channel import Channel, ChannelCommand
-
-T = TypeVar("T")
 
 
 class DiskError(Exception):
@@ -41,7 +37,7 @@ class LunCommand(Value):
     patient: bool = False
 
 
-DiskSteps: TypeAlias = Generator[LunCommand | Callable[[], bool], Any, T]
+type DiskSteps[T] = Generator[LunCommand | Callable[[], bool], Any, T]
 
 
 class StepRunner:

@@ -4,8 +4,6 @@ An extent is erased before a slot names it. It is erased again, and reported as 
 A slot names the order that wrote it, so a restore that an earlier instance has committed is not repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import pairwise

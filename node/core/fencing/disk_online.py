@@ -15,8 +15,6 @@ to remove, so it fails if that key is gone, and the procedure then returns to st
 older owner fails with RESERVATION CONFLICT.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from enum import Enum

@@ -5,8 +5,6 @@ reading again. Every command that registers or unregisters sets APTPL (persist t
 such command determines the setting for the whole LUN.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import LunId, PathName
 from model.storage.scsi import (
     APTPL_REFUSED,

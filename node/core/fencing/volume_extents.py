@@ -14,8 +14,6 @@ naming the old key (a compare-and-swap). It adds a path only if a single READ FU
 path and on a path that has been registered continuously. Only a node without VMs on the volume may start over.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable
 from enum import Enum

@@ -3,8 +3,6 @@
 A missing answer may mean that the receiver is overloaded, and then each repeat delays the answer further.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Instant
 
 

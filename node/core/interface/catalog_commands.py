@@ -1,7 +1,5 @@
 """The database commands that keep the LUNs' catalogs and the database in step (decision 0070)."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.vocabulary import LunId, NodeId

@@ -4,8 +4,6 @@ Most commands carry the value that their proposer observed (`seen`), so a duplic
 Class and field names are stored, and old logs are replayed, so a command whose meaning changes gets a new name.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias, get_args
 
 from model.cluster.core_groups import CoreGroups

@@ -1,7 +1,5 @@
 """The database commands that add and remove VMs and disks, and that change virtual disks. See also `commands`."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.definition import Role, VirtualDisk

@@ -1,7 +1,5 @@
 """What the cluster service tells the disk layer of a VM, and what it hears back. Shells only pass these values on."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.definition import Extent

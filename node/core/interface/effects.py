@@ -4,8 +4,6 @@
 their own use `saved_after` to apply a Save.
 """
 
-from __future__ import annotations
-
 from typing import Final, TypeAlias
 
 from model.cluster.definition import Extent, WitnessResource

@@ -3,8 +3,6 @@
 An effect that expects a result completes with exactly one of these events.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TypeAlias
 

@@ -10,8 +10,6 @@ resuming a VM, the target reads the end of its journal. If that does not match, 
 boots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TypeAlias
 

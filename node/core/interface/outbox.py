@@ -4,8 +4,6 @@ All changes to saved state are merged into one Save, which comes first. No messa
 the node before the state it depends on is durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId

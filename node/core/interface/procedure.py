@@ -4,10 +4,8 @@
 any step, so a procedure must recover its progress by reading from the device, never from memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from model.cluster.definition import WitnessResource
 from model.cluster.vocabulary import US_PER_MS, Instant, LunId, PathName
@@ -21,8 +19,6 @@ from .outbox import Outbox
 PREFIX = "step:"
 ATTEMPTS = 6  # each unit attention is reported once, so more retries than this indicate a fault
 BUSY_PAUSE_US = 20 * US_PER_MS
-
-T = TypeVar("T")
 
 
 class ScsiBatch(Value):
@@ -47,8 +43,8 @@ class Wait(Value):
 
 
 ScsiResults: TypeAlias = tuple[Result, ...]
-Steps: TypeAlias = Generator[ScsiBatch | Wait, ScsiResults, T]
-ShareSteps: TypeAlias = Generator[ShareCall | Wait, ShareReply, T]
+type Steps[T] = Generator[ScsiBatch | Wait, ScsiResults, T]
+type ShareSteps[T] = Generator[ShareCall | Wait, ShareReply, T]
 Paths: TypeAlias = Callable[[], tuple[PathName, ...]]
 
 
@@ -120,7 +116,7 @@ class Procedures:
     def active(self, name: str) -> bool:
         return name in self._running
 
-    def start(
+    def start[T](
         self,
         now: Instant,
         name: str,

@@ -4,8 +4,6 @@ Class and field names of `Outcome` and the waits are part of the stored format. 
 values from just before the request took effect.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 

@@ -1,7 +1,5 @@
 """The routing table that a node's shell keeps from the core's SetRoutes effects."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.networks import NetworkOrder

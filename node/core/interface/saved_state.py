@@ -3,8 +3,6 @@
 The shell applies each `Save` effect to it atomically.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId

@@ -1,7 +1,5 @@
 """The database commands for volumes. `commands` explains the conventions."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.vocabulary import ResourceState

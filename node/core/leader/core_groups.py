@@ -4,8 +4,6 @@ The witness must stay with the leader, because arbitration comes before quorum. 
 Group, and a move of the group is a transfer of leadership: the leader commits `moving_to`, and then hands over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final
 

@@ -6,8 +6,6 @@ any other.
 Source: "AutoFailbackType", "FailbackWindowStart" and "FailbackWindowEnd" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ Source: "Resource Failure", "Failover", "FailoverThreshold" and "RetryPeriodOnFa
 reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Final, TypeAlias

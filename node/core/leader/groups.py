@@ -7,8 +7,6 @@ Sources: "Priority", "PersistentState" and "ClusterGroupWaitDelay" in the Failov
 Learn, Suspend-ClusterNode (drains).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final

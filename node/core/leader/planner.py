@@ -4,8 +4,6 @@ The planner reads the applied database and the heartbeats, and returns commands 
 only when all earlier proposals are committed, so each plan is based on the latest state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from itertools import chain
 

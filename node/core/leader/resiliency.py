@@ -10,8 +10,6 @@ Learn, Get-Cluster (the quarantine defaults). The limit on the number of quarant
 users' reports.
 """
 
-from __future__ import annotations
-
 from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import Incarnation, Instant, NodeId
 from model.history.fact_codes import ORDERLY_EXITS, FactCode

@@ -4,8 +4,6 @@ Sources: Microsoft's Failover Clustering blog, "Failover Clustering Sets for Sta
 in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from model.cluster.policy import GroupSet
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import GroupState, Instant

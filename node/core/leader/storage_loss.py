@@ -4,8 +4,6 @@ A node that still reports a path may only be late to notice that the whole array
 each node that could take it has either reached the array since the loss, or has reported that it cannot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

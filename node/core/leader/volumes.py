@@ -7,8 +7,6 @@ RetryPeriodOnFailure has passed. As for groups, the database has the counts, and
 Source: "Resource Failure", "FailoverThreshold" and "RetryPeriodOnFailure" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Track why groups are not running and when the leader should plan again. Each reason is recorded once."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import FencingToken, Instant

@@ -5,8 +5,6 @@ a silent path. Any status from the array counts: a masked LUN is a failure of th
 carry the result to the leader (decision 0050).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -12,8 +12,6 @@ Source of the detection time (delay x threshold): Microsoft's Failover Clusterin
 Thresholds". Connection-loss detection is our addition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 

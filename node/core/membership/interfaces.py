@@ -4,8 +4,6 @@ Source: the text of event 1223, and Microsoft's "Cluster IP address resources fa
 cluster when one node disconnects from the public cluster VLAN".
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from model.cluster.resources import ResourceDefinition

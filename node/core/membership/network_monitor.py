@@ -4,8 +4,6 @@ Every heartbeat lists the peers that its sender does not hear on each network. T
 different times, so a state is recorded only once it has lasted for a few heartbeats.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state

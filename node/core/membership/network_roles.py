@@ -4,8 +4,6 @@ The roles are in the database, which needs a network. A node that has missed a c
 network that the others use. So it listens on all of them, and also uses one on which a peer with newer roles is heard.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from model.cluster.force_epochs import first_fencing_token

@@ -1,7 +1,5 @@
 """The current status of each node: its incarnation, its storage and network links, and whether it is leaving."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId

@@ -4,8 +4,6 @@ All-to-all heartbeats grow quadratically with the number of nodes, yet followers
 So a follower sends most heartbeats only to its leader, whose own heartbeat tells all nodes which peers are alive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from itertools import product
 

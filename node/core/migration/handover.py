@@ -4,8 +4,6 @@ These are pure functions of the database and the available nodes. Each command c
 first one to be committed takes effect.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 

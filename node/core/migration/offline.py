@@ -5,8 +5,6 @@ These are pure functions of the database and the group's policy. The time to sav
 Source: "OfflineAction" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ Source of the phases: "MigrationState" in the Failover Cluster API reference. Mi
 so the handover and its limits are our own.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

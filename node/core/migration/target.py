@@ -3,8 +3,6 @@ Receiving the memory does not start the VM. The memory is used only once, by the
 and this node's incarnation. It is discarded as soon as the database shows that no such assignment will come.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import FencingToken, NodeId
 from node.core.database.context import NodeContext
 from node.core.database.database import Group

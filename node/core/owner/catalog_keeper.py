@@ -3,8 +3,6 @@
 A volume's coordinator writes its catalog. That of a disk's own LUN is written by the instance that has reserved it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -7,8 +7,6 @@ Only the anchors know what has been committed. An instance that ends after it ma
 outcome. The next one fences it, reads the anchors, and then continues the order or reports how it ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Translate what the database says about a group's disks into places to fence and tasks for the disk layer."""
 
-from __future__ import annotations
-
 from model.cluster.definition import VirtualDisk
 from model.cluster.vocabulary import FencingToken
 from model.storage.location import Location

@@ -2,8 +2,6 @@
 The `groups` module drives the state transitions.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from model.cluster.definition import Extent

@@ -3,8 +3,6 @@ Each instance of a group is a `Run`. Only an assignment in the database starts a
 fencing token. Placement and all other decisions about other nodes are made in the `leader` package.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

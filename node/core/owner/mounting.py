@@ -9,8 +9,6 @@
 Every step can be repeated, by this node or another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial

@@ -8,8 +8,6 @@ on the path, so the node is fenced in the same way (decision 0019).
 Source of the behaviour: Microsoft Learn, "Use Cluster Shared Volumes in a failover cluster".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

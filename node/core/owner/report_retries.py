@@ -1,7 +1,5 @@
 """Decides when an owner repeats the reports that the database does not reflect yet."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

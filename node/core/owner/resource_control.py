@@ -10,8 +10,6 @@ until it has, because its successor may need its port or its disk.
 Source: "Resource Dependencies" and "Resource Failure" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Fence all the places that an instance is about to use, in parallel: whole LUNs, and extents of volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeAlias

@@ -4,8 +4,6 @@ A failed path is removed from all VMs and must be verified again after its next 
 dedicated disks, and `volumes` verifies paths to Cluster Shared Volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

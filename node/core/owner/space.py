@@ -4,8 +4,6 @@ As in Hyper-V, free space is polled: a VM's disks are measured at each health ch
 more than fits. The resource of a paused VM stays Online, so the cluster neither restarts it nor fails it over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.vocabulary import BLOCK_BYTES

@@ -11,8 +11,6 @@ Volume Auto-Pauses" and "Troubleshooting Cluster Shared Volume Recovery Failure"
 SetDownlevel are part of PAUSED here, because there are no files to close and reopen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum

@@ -6,8 +6,6 @@ Paused-Critical for the storage resiliency period, and is then turned off. Befor
 Source: Microsoft's Failover Clustering blog, "Virtual Machine Storage Resiliency in Windows Server 2016".
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Instant
 from model.history.facts import FactKind
 from node.core.interface.effects import StopVm, SuspendVm

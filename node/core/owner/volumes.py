@@ -5,8 +5,6 @@ stopped all its reassigned VMs on the volume (decision 0016). The SCSI steps are
 `volume_state` decides whether the node may use the volume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

@@ -4,8 +4,6 @@ This module translates the starts and stops from `groups` into VM effects and re
 VMs. Each call to the monitor has a token, and replies with an unknown token are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeAlias
 

@@ -12,8 +12,6 @@ the search places both again, and `settle` changes the command for A to node 2. 
 would move it, and B would wait until it had left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final

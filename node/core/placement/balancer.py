@@ -6,8 +6,6 @@ Source: Microsoft Learn, "Virtual Machine Load Balancing Deep-Dive" (the modes, 
 and processor load combine, and which VMs move first, are our assumptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -6,8 +6,6 @@ that an operator placed is never moved for balance.
 Source: Microsoft Learn, "Use Cluster Shared Volumes in a failover cluster".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.vocabulary import NO_NODE, NodeId

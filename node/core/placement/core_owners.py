@@ -1,7 +1,5 @@
 """Which nodes can own Cluster Group and Available Storage (decision 0081)."""
 
-from __future__ import annotations
-
 from model.cluster.properties import Properties
 from model.cluster.votes import Configuration
 from node.core.database.database import Database, Member

@@ -4,8 +4,6 @@ Each group is judged alone, and the groups of other nodes stay where they are. W
 is a question for `hvc assess`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Find the groups that are linked to a given group by rules, and the moves that must start together."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from model.cluster.definition import Role

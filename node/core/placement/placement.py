@@ -16,8 +16,6 @@ Sources (docs/explanation/divergence.md lists the differences):
   our assumption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum

@@ -6,8 +6,6 @@ Source: Microsoft Learn, "What's New in Failover Clustering in Windows Server" (
 health detection".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.properties import Timing

@@ -11,8 +11,6 @@ Example: A and B must run apart. A prefers node 1 to node 2, and B can run only 
 node 1. The search begins with B, which has fewer nodes, and that leaves node 2 to A.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final, TypeAlias

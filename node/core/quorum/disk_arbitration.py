@@ -10,8 +10,6 @@ s; status 170 is from a published cluster log. The formula that gives 7 s, and t
 assumptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, PathName, ReservationKey

@@ -9,8 +9,6 @@ Every acquisition uses a new reservation key, so the array rejects writes left o
 `disk_witness_layout` for the on-disk format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import ClassVar
 

@@ -4,8 +4,6 @@ The header is one block, so it changes atomically. A new image is written to the
 header points to it. A log record is valid only if its checksums match and its epoch equals the header's.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from functools import lru_cache

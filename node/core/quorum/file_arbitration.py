@@ -10,8 +10,6 @@ The record holds the owner, the witness's term and vote, and the witness's tag (
 Source of the wait: "ArbitrationDelay" in the Failover Cluster API reference. The record and its protocol are our own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import TypeAlias

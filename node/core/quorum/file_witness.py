@@ -11,8 +11,6 @@ Source of the refusal to form a cluster from a stale database: Microsoft Learn, 
 event 1561.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -6,8 +6,6 @@ A forced start begins a new force epoch, whose terms and fencing tokens exceed a
 Sources: Microsoft Learn, "Recover a failover cluster without quorum", and Start-ClusterNode for the start modes.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from model.cluster.force_epochs import MAX_ROUND, epoch_of, first_term, next_epoch, round_of

@@ -9,8 +9,6 @@ leader's lease counts what each voter has guaranteed. The voter follows three ru
 3. After a restart, it keeps the saved guarantee in the same way, whatever its database says.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import Instant
 from node.core.interface.outbox import Outbox
 

@@ -15,8 +15,6 @@ Two deadlines follow:
   on this deadline, because reservations fence the disks.
 """
 
-from __future__ import annotations
-
 from model.cluster.force_epochs import format_term
 from model.cluster.properties import lease_us
 from model.cluster.vocabulary import Instant, NodeId

@@ -15,8 +15,6 @@ A challenger may have an old database. So the owner writes its challenge time to
 challengers wait for that time. To change it, the owner acquires the witness again (decision 0078).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from enum import Enum

@@ -17,8 +17,6 @@ candidates for the same period. `quorum/guarantee.py` explains how that period c
 Sources: Raft 5.2 and 5.4.1; Ongaro's dissertation 4.2.3 (disruptive servers), 6.4.1 (leases) and 9.6 (pre-vote).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

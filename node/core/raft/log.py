@@ -3,8 +3,6 @@
 Callers decide what to append or truncate. Every change also goes to the outbox, which keeps the store in sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.votes import Configuration, Quorums

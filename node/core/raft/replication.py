@@ -5,8 +5,6 @@ A replica counts towards commitment only if its store is a voter, and the leader
 (Nominate). Only this module advances the commit index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from model.cluster.force_epochs import epoch_of

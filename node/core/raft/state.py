@@ -3,8 +3,6 @@
 Every change of term or vote goes through the outbox, so it is saved before any message that depends on it is sent.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from model.cluster.force_epochs import epoch_of, format_term

@@ -4,8 +4,6 @@ A request may not change a LUN whose contents the database does not know, and it
 recorded it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

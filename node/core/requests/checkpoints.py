@@ -1,7 +1,5 @@
 """Decides the operations that take, rename, restore and remove checkpoints (decision 0059)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import count
 

@@ -4,8 +4,6 @@ The cluster's own keys stay, so no running VM loses its disk. If a foreign initi
 takes it over with a placeholder key that any owner may preempt, so the disk is never left unreserved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

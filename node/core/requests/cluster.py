@@ -1,7 +1,5 @@
 """Decides the operations on cluster properties and the witness."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model import operations as op

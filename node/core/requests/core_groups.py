@@ -4,8 +4,6 @@ Sources: Microsoft Learn, "Understanding cluster and pool quorum" (an offline wi
 ERROR_QUORUM_RESOURCE. That the witness is kept online when quorum depends on it is our assumption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from model import operations as op

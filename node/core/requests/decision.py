@@ -5,8 +5,6 @@ entry applied, which is exactly the state in which its commands will be applied.
 the operation is decided. The others name a `Wait`, and the function registered with `result_of` gives the result later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import singledispatch
 

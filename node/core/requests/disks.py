@@ -3,8 +3,6 @@
 The error codes are those that Windows Server reports in the same situation.
 """
 
-from __future__ import annotations
-
 import shlex
 from itertools import count
 from typing import Final

@@ -1,7 +1,5 @@
 """Passes an operation to its handler, for a request or a rehearsal."""
 
-from __future__ import annotations
-
 from model.errors import Failure
 from model.operations import Operation
 from model.operations.cluster import no_cluster

@@ -7,8 +7,6 @@ A drive whose file is deleted or moved away stores its path again (`model.cluste
 at that path as soon as that is possible, and at the latest when an operator starts the VM.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Source: Microsoft Learn, "Fault domain awareness": a fault domain is removed onl
 takes a node out of its fault domain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

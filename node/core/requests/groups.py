@@ -4,8 +4,6 @@ The group's owner acts on the resulting change in the database. The resource ope
 Stop-ClusterResource and Test-ClusterResourceFailure.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decides the operations on a host's virtual switches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Decides the operations that hold a VM's disks for outside work, and release them (decision 0045)."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.holds import MAX_HOLDS
 from model.errors import Exit, Failure

@@ -1,7 +1,5 @@
 """Decides the operations that add, change and forget hosts (decision 0079)."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -4,8 +4,6 @@ Bare hosts replicate the same log as the nodes of a cluster. Each of these opera
 leaves all of a cluster or none, and the second of two requests sees the first. The votes then follow one at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from model import operations as op

@@ -3,8 +3,6 @@
 A moving group takes along the groups that affinity rules keep with it, and the reply names them.
 """
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.hardware import migration_remedy, start_remedy
 from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId

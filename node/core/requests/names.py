@@ -1,9 +1,7 @@
 """Resolves the names in an operation, which may be in any case, against the cluster database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from model.cluster.networks import networks_named
 from model.cluster.resources import disk_name
@@ -13,8 +11,6 @@ from model.operations import Operation, Ref
 from model.values import replace
 from model.vms.renaming import fixed_resources
 from node.core.database.database import Database
-
-OperationT = TypeVar("OperationT", bound=Operation)
 
 
 def witness_resources(database: Database) -> tuple[str, ...]:
@@ -82,7 +78,7 @@ def resolve(ref: Ref, name: str, database: Database) -> str:
     raise Failure(Exit.NOT_FOUND, f"there is no {noun} {name!r}", remedy, code=code)
 
 
-def resolved(operation: OperationT, database: Database) -> OperationT:
+def resolved[OperationT: Operation](operation: OperationT, database: Database) -> OperationT:
     """Return the operation with the exact name of every object that must exist. Raises Failure NOT_FOUND.
 
     A name that may be a group's or a resource's also gets its `kind`.

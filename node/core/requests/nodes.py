@@ -7,8 +7,6 @@ Sources: Microsoft Learn, Suspend-ClusterNode, Resume-ClusterNode, Remove-Cluste
 "NodeDrainStatus" in the Failover Cluster API reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -113,8 +111,8 @@ def _resume(operation: op.Resume, cluster: Cluster) -> Decision:
         nodes, cause = cluster.candidates(*commands), f"failback: {member.name} was resumed"
         properties = cluster.properties
         kinds = {vm.name: failing_back_by(vm.policy, properties) for vm in database.definitions}
-        for moves in _moves_to(member.id, back, cause, database, nodes):
-            returning = [replace(move, kind=kinds[move.group]) for move in moves]
+        for linked in _moves_to(member.id, back, cause, database, nodes):
+            returning = [replace(move, kind=kinds[move.group]) for move in linked]
             commands.append(_together(returning))
         commands += _offline_moves_to(member.id, back, cause, NO_NODE, nodes)
     return done(f"{member.name} is resumed", *commands)

@@ -1,7 +1,5 @@
 """What the operations on virtual disks share: when an order may be given, its extents, and the wait for its end."""
 
-from __future__ import annotations
-
 import ntpath
 import shlex
 from collections.abc import Callable

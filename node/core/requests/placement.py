@@ -1,10 +1,8 @@
 """Decides the operations on affinity rules and group sets. They constrain future placements, and move nothing."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from model import operations as op
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, RuleKind, placement_problems
@@ -20,16 +18,16 @@ MAX_RULES: Final = 1000  # far more than an operator can manage
 MAX_SETS: Final = 1000
 MAX_DELAY_S: Final = 3600
 
-T = TypeVar("T", AffinityRule, GroupSet)
 
-
-def _named(name: str, known: Iterable[T]) -> T | None:
+def _named[T: (AffinityRule, GroupSet)](name: str, known: Iterable[T]) -> T | None:
     """Return the rule or set with this name, preferably in the same case."""
     found = [group_set for group_set in known if group_set.name.lower() == name.lower()]
     return min(found, key=lambda group_set: group_set.name != name, default=None)
 
 
-def _require(new: bool | None, ref: op.Ref, name: str, before: T | None, cluster: Cluster) -> None:
+def _require[T: (AffinityRule, GroupSet)](
+    new: bool | None, ref: op.Ref, name: str, before: T | None, cluster: Cluster
+) -> None:
     """Raise Failure if a rule or set exists although it must be `new`, or the reverse."""
     if new and before is not None:
         raise Failure(Exit.REFUSED, f"{before.name} already exists", "choose another name", code="exists")

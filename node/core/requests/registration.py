@@ -1,7 +1,5 @@
 """Decides the registration of a VM that only a LUN's catalog has (decision 0070)."""
 
-from __future__ import annotations
-
 import shlex
 
 from model import operations as op

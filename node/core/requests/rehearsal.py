@@ -4,8 +4,6 @@ The ordinary handlers decide, so a rehearsal refuses what the cluster would refu
 Instead, whatever an operation starts is assumed to succeed at once, so that the next operation can build on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

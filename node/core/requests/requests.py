@@ -8,8 +8,6 @@ Each ticket gets exactly one Reply. After `TIMED_OUT` or `INTERRUPTED` the outco
 the request again with the same id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial

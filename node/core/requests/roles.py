@@ -4,8 +4,6 @@ Whether a command may run is not decided here, because the database must not be 
 `runtime.security.consent`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Decides the operations on descriptions, networks and stored parameters."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.networks import ROLE_NAMES, ClusterNetwork, NetworkRole, is_other_letter
 from model.cluster.parameters import PARAMETERS, StoredParameter

@@ -1,7 +1,5 @@
 """Decides the operations that create, grow, move and remove virtual disks. Growing is a move to a larger extent."""
 
-from __future__ import annotations
-
 import ntpath
 from itertools import count
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides the operations on a VM itself: its power state, its settings and devices, and its cluster role."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

@@ -3,8 +3,6 @@
 Changing the coordinator does not affect VMs, because they write to the volume directly.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from model import operations as op

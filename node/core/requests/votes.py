@@ -5,8 +5,6 @@ A quorum change is stored as a setting. The voter set then changes one voter at 
 that are not committed yet.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterable
 

@@ -6,8 +6,6 @@ The reads show that an idle guest reaches its disks. The wait shows that writes 
 A check never changes the VM. If its read fails for good, the check is refused, and the VM keeps running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

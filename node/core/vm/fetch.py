@@ -3,8 +3,6 @@
 Every read goes to the LUN. A block that does not contain the expected record is reported, never skipped.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

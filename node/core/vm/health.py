@@ -3,8 +3,6 @@ This filter sits between the host and the guest, and intercepts the requests tha
 The guest itself tracks only damage on its disk. `owner.workloads` decides how the cluster responds.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.policy import JOURNAL_SERVICE

@@ -4,8 +4,6 @@ SubmitScsi, SetTimer, CancelTimer, ScsiCompleted, TimerFired and PathChanged are
 and tokens are local to a guest; the host tracks them separately for each guest.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from model.cluster.vocabulary import FencingToken

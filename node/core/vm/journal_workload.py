@@ -4,8 +4,6 @@ An append is acknowledged only once its write has completed. Permanent damage an
 later record consumes or discards a saved state, so a VM is restored from it at most once.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The states of a guest."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 

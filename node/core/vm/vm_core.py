@@ -8,8 +8,6 @@ A real VM's guest runs in the shell, and only sends ReadDisk and WriteDisk. Thos
 or being saved, because QEMU finishes its outstanding I/O in order to pause. Any other VM runs the `JournalWorkload`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import FencingToken, Instant, NodeId

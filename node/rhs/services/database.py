@@ -6,8 +6,6 @@
 Each request is one transaction. Transaction control, ATTACH, DETACH and PRAGMA are refused.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any, Final
@@ -52,7 +50,7 @@ def _statement(data: bytes) -> tuple[str, list[Any]]:
     try:
         request = json.loads(data)
         sql, values = request["sql"], request.get("values", [])
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise HttpError("400 Bad Request", 'the body must be {"sql": "...", "values": [...]}') from None
     if not isinstance(sql, str) or not isinstance(values, list):
         raise HttpError("400 Bad Request", "sql must be a string and values must be a list")

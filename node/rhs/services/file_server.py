@@ -4,8 +4,6 @@ wsgidav implements the protocol and `file_tree` stores the files. Locks and dead
 clients must set them again after a failover.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import mimetypes

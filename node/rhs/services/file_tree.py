@@ -4,8 +4,6 @@ A path starts with / and, except for the root, does not end with one. Files are 
 may be empty.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 A message has attribute groups followed by a document. Each value is a tag and its raw bytes.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
@@ -85,7 +83,7 @@ def decode(data: bytes) -> Message:
             value, at = _read_field(data, at)
             name = key.decode("utf-8") if key else name  # an empty name adds a value to the previous attribute
             groups[-1][1].setdefault(name, []).append((tag, value))
-    except (IndexError, struct.error, UnicodeDecodeError):
+    except IndexError, struct.error, UnicodeDecodeError:
         raise BadMessage("malformed IPP message") from None
     raise BadMessage(f"more than {MAX_ATTRIBUTES} attributes")
 

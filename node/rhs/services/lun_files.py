@@ -4,8 +4,6 @@ The database and its write-ahead log have fixed extents, and a header block reco
 once `sync` returns; until then they may reach the LUN in any order.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import pairwise

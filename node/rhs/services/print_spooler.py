@@ -4,8 +4,6 @@ A job gets its id once it is stored on the LUN. Jobs are printed once, in id ord
 The printer is emulated: printing discards the document.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -78,7 +76,7 @@ class PrintSpooler(HttpService):
                     sql = "update job set state = ?, document = null where id = ? and state = ?"
                     store.execute(sql, (COMPLETED, job, PENDING))
                 self._wake.wait()
-        except (DiskGone, apsw.Error):
+        except DiskGone, apsw.Error:
             pass  # the next health check reports the failure
 
 

@@ -4,8 +4,6 @@ A change is acknowledged only after it is stored on the LUN. A service that has 
 health checks until it is brought online again.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from abc import ABC, abstractmethod
@@ -181,9 +179,9 @@ def body(environ: Environ) -> bytes:
             return bytes(environ["wsgi.input"].read())
         except ValueError:
             raise HttpError("400 Bad Request", "the chunked body is incomplete") from None
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             raise
-        except (MaxSizeExceeded, OSError):  # cheroot raises either at its limit
+        except MaxSizeExceeded, OSError:  # cheroot raises either at its limit
             raise too_large from None
     size = environ.get("CONTENT_LENGTH") or "0"
     if not size.isdecimal() or int(size) > MAX_REQUEST_BYTES:

@@ -4,8 +4,6 @@ One process and one connection have exclusive use of the LUN, and run one statem
 is durable when it returns.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -7,8 +7,6 @@
 The content type is derived from the file name. Changes follow the rules of the File Server, such as for If-Match.
 """
 
-from __future__ import annotations
-
 import mimetypes
 from collections.abc import Iterable
 from email.utils import formatdate

@@ -5,8 +5,6 @@ release a slot. Until it does, a detached disk remains as a drive whose requests
 Only virtio disks change while the guest runs; SATA disks, the DVD and the flash chip for UEFI variables do not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence

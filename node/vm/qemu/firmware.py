@@ -3,8 +3,6 @@
 Sources: UEFI Specification 2.10, 3.1.3 (load options) and 10.3.5.4 (file paths); EDK II, VariableFormat.h.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from typing import Final

@@ -5,8 +5,6 @@ agent. The same holds after it has restarted or stopped its agent. Missed pings 
 time in which the node itself was frozen does not count.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

@@ -4,8 +4,6 @@ The guest is not trusted: a reply that is malformed, too long or unasked for is 
 Source: QEMU, "QEMU Guest Agent Protocol Reference".
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -14,7 +12,7 @@ import secrets
 import socket
 import time
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -32,8 +30,6 @@ _BUSYBOX: Final = "/dev/busybox"
 _RESET_PARSER: Final = b"\xff"
 """Makes the agent discard a request that an earlier host has sent only in part."""
 _STEP_CLOCK: Final = f'[ $(($1 - $(date +%s))) -lt {MIN_STEP_S} ] || date -s "@$1"'
-
-_Result = TypeVar("_Result")
 
 
 class AgentError(Exception):
@@ -128,7 +124,7 @@ class GuestCommands:
             self._writer.write(_RESET_PARSER + msgspec.json.encode(request) + b"\n")
         return number
 
-    async def _call(self, name: str, arguments: Mapping[str, object], result: type[_Result]) -> _Result:
+    async def _call[Result](self, name: str, arguments: Mapping[str, object], result: type[Result]) -> Result:
         if self._writer is None:
             raise AgentError("the VM has stopped or moved")
         number = self._send(name, arguments)

@@ -1,7 +1,5 @@
 """Passes a real VM's configuration to its guest. Each host generates the files from the cluster database."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ so both stay paused until the cores decide (see `node/core/migration`). The sour
 ContinueVm causes. The target resumes only when StartVm adopts it, after the disk has been fenced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

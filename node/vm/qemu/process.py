@@ -6,8 +6,6 @@ starts paused, and the guest runs only while nothing holds it. A restart from in
 QEMU does not answer while it waits for a stalled disk, so that time never counts against QEMU or its guest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -139,7 +137,7 @@ class QemuProgram:
             return 0
         try:
             return os.write(self._process.stdin.fileno(), keys)
-        except (BlockingIOError, BrokenPipeError):
+        except BlockingIOError, BrokenPipeError:
             return 0
 
     def at_end(self, callback: Callable[[], None]) -> None:

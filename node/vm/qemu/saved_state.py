@@ -4,8 +4,6 @@ The state begins with HEADER_BYTES of JSON that list the guest's drives. The cor
 written, and marks it as used before it is read, so a guest continues from it at most once.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Final

@@ -1,7 +1,5 @@
 """How the rows of the JSON documents appear under Windows' names: in the tables of `hvc get`, and in PowerShell."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The virtual disks and checkpoints that `hvc get`, the status, the console and PowerShell show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime

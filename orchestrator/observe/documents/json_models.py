@@ -4,14 +4,10 @@ Scripts depend on these keys: add new ones, but do not rename them or change the
 identified by name. `null` means "none", or "unknown" if the process that has the value did not reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, get_type_hints
-
-from typing import TypedDict
+from typing import Annotated, Any, TypedDict, get_type_hints
 
 from .columns import Column
 

@@ -1,7 +1,5 @@
 """Convert snapshots and facts to the documents defined in `json_models`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias
 

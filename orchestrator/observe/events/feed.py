@@ -4,8 +4,6 @@ The console and `hvc log --follow` each have a feed. So that they agree, a conta
 clients are checked on the full second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ text`, with the process and thread ids in hexadecimal. The event log has one eve
 and those of `routine_events`.
 """
 
-from __future__ import annotations
-
 import calendar
 import time
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The log of a lab and its guest clusters, merged by time: every fact, or the main events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A node's fact log outlives the node's process, so logs on this machine are read 
 reads its own, or else the engine does. Running nodes are queried too, and duplicates are removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterable

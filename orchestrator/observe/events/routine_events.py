@@ -4,8 +4,6 @@ They are derived here because the kind of a fact does not always determine them,
 present every fact with an event id as news.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The interface through which a demo reports its progress. The terminal and the console each implement it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """The default narrator of `hvc demo`, which tells only the main events, in plain sentences."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The narrator of `hvc demo --verbose`, which prints everything to the terminal."""
 
-from __future__ import annotations
-
 import shutil
 import textwrap
 import time

@@ -3,8 +3,6 @@
 Checks for illegal writes use the array's journal, because a node cannot be trusted to report its own violations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -4,8 +4,6 @@ An object that the status has too gets its row from `json_views`. All rows have 
 documents. Only the columns in `NOUNS` have Windows' names, in the order of the FailoverClusters cmdlets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """The rows of `hvc get` that need only the cluster's definition: devices, switches, descriptions and parameters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from model.cluster.definition import ClusterDefinition

@@ -5,8 +5,6 @@ the root causes, then forward until the group is online. It infers nothing: gaps
 `AssignmentHistory.unknown`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum

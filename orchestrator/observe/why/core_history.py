@@ -1,7 +1,5 @@
 """`hvc why` for Cluster Group and Available Storage: the stored record, and the facts that led to it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from model.cluster.settings import CORE_GROUP

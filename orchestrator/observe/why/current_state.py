@@ -1,7 +1,5 @@
 """Describe the current state of a group and the reason for it. This is the first line of `hvc why`."""
 
-from __future__ import annotations
-
 import shlex
 
 from model.cluster.policy import Priority

@@ -1,7 +1,5 @@
 """`hvc why`: read a lab's records, explain the placement of a group, and format the result as text or JSON."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from model.cluster.definition import ClusterDefinition

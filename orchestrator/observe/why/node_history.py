@@ -1,7 +1,5 @@
 """Describe the state of a node and the membership changes that led to it, for `hvc why NODE`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 Only process states and the nodes' measurements are used, so faults from outside tools are explained as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

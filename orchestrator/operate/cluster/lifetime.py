@@ -1,7 +1,5 @@
 """The steps around the operations that create and destroy the cluster (decision 0066)."""
 
-from __future__ import annotations
-
 import contextlib
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """The steps around the operations that pause, resume, stop, add and evict nodes, and Clear-ClusterNode."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@ The lab first provides the new witness: it creates the LUN or starts the server.
 changes the voter set.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model import operations as op

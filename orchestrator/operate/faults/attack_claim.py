@@ -4,8 +4,6 @@ A run records each change before it makes it, and forgets it after the repair. S
 and undoing one must be idempotent. Whoever undoes a dead run's changes takes over its claim first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

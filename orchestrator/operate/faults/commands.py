@@ -1,7 +1,5 @@
 """Injects a fault for an operator, who uses a command or the API."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from model.scenario.faults import Fault, HealLinks

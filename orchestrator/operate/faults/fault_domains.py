@@ -1,7 +1,5 @@
 """Find, kill and start a site, a rack or all nodes of a running lab. `Fault.parts` decides what that means."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Sequence

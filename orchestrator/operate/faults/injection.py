@@ -4,8 +4,6 @@
 Every function resolves all names before it changes anything, and raises Failure with a remedy if it cannot proceed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Cut, degrade and heal the links of a running lab, for commands and scenarios alike."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Presents LUNs to initiators, or hides one from the nodes, as a wrong mask on the array does."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Inject the faults of several VMs at once into a running lab."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

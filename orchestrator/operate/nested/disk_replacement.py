@@ -4,8 +4,6 @@ A node with a restored disk has forgotten its votes and log entries, and joins a
 therefore hold the cluster database and have quorum without that node.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from model.cluster.vocabulary import ServiceState, StoreId

@@ -4,8 +4,6 @@ A driver starts a guest node by bringing its VM online. Operations on the buses,
 the host lab.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The health of a whole lab, which includes that of its guest clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

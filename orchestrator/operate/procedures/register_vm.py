@@ -1,7 +1,5 @@
 """Creates a VM from its configuration file and from disks that exist, as the last step of every import."""
 
-from __future__ import annotations
-
 import contextlib
 from itertools import count
 from typing import Final

@@ -3,8 +3,6 @@
 The first step that fails ends the update. Nothing is rolled back, and the error lists the remaining nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """Operations on a lab as a whole: stop and start the cluster, wait for it, and undo all faults."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

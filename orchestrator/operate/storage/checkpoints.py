@@ -1,7 +1,5 @@
 """Look up the checkpoints of VMs, and follow the operations on them."""
 
-from __future__ import annotations
-
 import shlex
 
 from model import operations as op

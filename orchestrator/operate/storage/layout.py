@@ -1,7 +1,5 @@
 """The steps around the operations that add and remove VMs, disks and shared volumes (decision 0036)."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from typing import Final, NamedTuple

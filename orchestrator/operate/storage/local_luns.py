@@ -5,8 +5,6 @@ not change which number `new` gets. An empty one is used again and not deleted, 
 earlier users.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Read the blocks of a LUN in the same way, whether it is on the array or in a file."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator

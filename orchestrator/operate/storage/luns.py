@@ -1,7 +1,5 @@
 """Survey, create, grow and delete the LUNs that a running cluster needs for a new disk, volume or witness."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

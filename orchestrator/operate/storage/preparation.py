@@ -1,7 +1,5 @@
 """Prepares an operation in a running lab, for `hvc` and for a scenario, by the steps of `model.operations`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container
 from dataclasses import dataclass
 from typing import Final

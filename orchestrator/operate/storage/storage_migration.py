@@ -3,8 +3,6 @@
 The VM's owner does the work, so the migration continues if this command is interrupted.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

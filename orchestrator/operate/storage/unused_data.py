@@ -1,7 +1,5 @@
 """Says what the LUNs that the cluster does not use hold, and how to get it back."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import LunId
 from model.errors import Failure
 from model.status.lun_survey import LunKind, LunSurvey

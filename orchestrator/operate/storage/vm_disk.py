@@ -3,8 +3,6 @@
 The LUN is unmasked for that session only while the session is open.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import AsyncIterator

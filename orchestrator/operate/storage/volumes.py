@@ -1,7 +1,5 @@
 """The steps around the operations on volumes and reservations, and Resume-VM (decision 0035)."""
 
-from __future__ import annotations
-
 import shlex
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """The steps around the operations that move groups, take them offline and bring them online."""
 
-from __future__ import annotations
-
 import shlex
 
 from model import operations as op

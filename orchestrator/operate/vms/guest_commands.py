@@ -1,7 +1,5 @@
 """Run a command in the guest of a real VM, on whichever node runs it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ No command predicts a power cut. `reporting_power_cuts` compares the guests befo
 that has gone counts as shut down only if its node has recorded that. A lab without real VMs is not queried.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple

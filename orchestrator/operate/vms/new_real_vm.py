@@ -1,7 +1,5 @@
 """What a running lab must check and prepare before it gets another real VM."""
 
-from __future__ import annotations
-
 from model.errors import Exit, Failure
 from model.vms.guest_network import ARRAY_NAMES, host_name
 from orchestrator.driver.compose import Compose

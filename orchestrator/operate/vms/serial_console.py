@@ -1,7 +1,5 @@
 """The serial console of a real VM, on whichever node runs it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final

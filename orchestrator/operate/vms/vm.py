@@ -1,7 +1,5 @@
 """Read the state of one VM."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.status.view import GroupView

@@ -1,7 +1,5 @@
 """Tiny random clusters, and a search of all their orders of placement that shares no code with `assess`."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator, Sequence

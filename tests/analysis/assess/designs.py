@@ -1,7 +1,5 @@
 """Small lab files for the tests of `hvc assess`: designs written by hand, and random ones."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

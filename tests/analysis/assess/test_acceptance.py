@@ -1,7 +1,5 @@
 """A lab file accepts a weakness by any name that a report gives it."""
 
-from __future__ import annotations
-
 import pytest
 
 from analysis.assess import acceptance

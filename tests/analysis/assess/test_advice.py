@@ -1,7 +1,5 @@
 """The advice of `hvc assess`: each planted flaw gets the expected change, and the lab file edits really make it."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The full simulation always ends in a way that the assessment allows, after about the same downtime."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

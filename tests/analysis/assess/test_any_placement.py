@@ -1,7 +1,5 @@
 """The report says whether "survives" still holds after the VMs have moved."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import product
 

@@ -1,7 +1,5 @@
 """The expected downtime per year, against values computed by hand."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import astuple

@@ -1,7 +1,5 @@
 """A network takes with it what it carries."""
 
-from __future__ import annotations
-
 import pytest
 
 from analysis.assess.engine import assess

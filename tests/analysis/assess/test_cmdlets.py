@@ -1,7 +1,5 @@
 """The advised cmdlets, as PowerShell itself reads them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A running lab that already has a fault is assessed, even if its cluster never comes to rest."""
 
-from __future__ import annotations
-
 import pytest
 
 from analysis.assess.engine import assess

@@ -1,7 +1,5 @@
 """The headroom is a guarantee: the stated amount can be added to the lab file, and a little more cannot."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from itertools import combinations, cycle

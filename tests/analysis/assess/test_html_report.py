@@ -1,7 +1,5 @@
 """The HTML report and the advice in the output of `hvc assess`."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The numbers of a graph's vertices follow from its structure, not from the order in which it is described."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Hashable
 

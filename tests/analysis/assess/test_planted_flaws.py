@@ -1,7 +1,5 @@
 """Designs with a known flaw: the assessment must find it, name its cause, and find nothing in the repaired design."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What the keys that describe a real cluster do to the verdicts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The shortcuts of the simulation change no outcome: the plain simulator and written scenarios agree with it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

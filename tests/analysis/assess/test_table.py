@@ -1,7 +1,5 @@
 """The terminal table stays short and inside its width, whatever the size of the cluster."""
 
-from __future__ import annotations
-
 import pytest
 from rich.cells import cell_len
 

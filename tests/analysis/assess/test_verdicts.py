@@ -1,7 +1,5 @@
 """A verdict holds for every order of placement, whatever the VMs and hosts are called."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Writes small .evtx files, without templates. The format is described in the documentation of libevtx."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Sequence

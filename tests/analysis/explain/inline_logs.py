@@ -1,7 +1,5 @@
 """Helpers that build and explain short inline logs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from analysis.explain import report

@@ -1,7 +1,5 @@
 """Inputs of the kinds that invite a confident wrong answer, in the formats that administrators have."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

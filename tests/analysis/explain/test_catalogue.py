@@ -1,7 +1,5 @@
 """The event catalogue and the decoding of error codes."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

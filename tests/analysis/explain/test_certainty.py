@@ -1,7 +1,5 @@
 """When a cause is certain, and what a log with missing lines may claim."""
 
-from __future__ import annotations
-
 from functools import cache
 from io import BytesIO
 from pathlib import Path

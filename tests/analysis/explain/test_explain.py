@@ -1,7 +1,5 @@
 """`hvc explain` on sample logs that are modelled on real incidents, with invented names."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

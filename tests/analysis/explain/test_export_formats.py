@@ -1,7 +1,5 @@
 """Every export format yields the same record. The samples are our own, in the layouts that the tools write."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from datetime import UTC, datetime

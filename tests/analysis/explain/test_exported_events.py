@@ -1,7 +1,5 @@
 """Events exported by Event Viewer and PowerShell in several languages, and replay of incidents."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The HTML report: its charts, its links and its limits."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Incidents, the causes that are linked to them, and the background, in logs of several days."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta, timezone

@@ -1,7 +1,5 @@
 """Reading cluster logs in bulk, pasted lines, archives, and the command's handling of its inputs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

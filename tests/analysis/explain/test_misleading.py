@@ -1,7 +1,5 @@
 """Misleading logs: several days of events, harmless events next to failures, and inconsistent sections."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

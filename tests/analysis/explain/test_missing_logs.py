@@ -1,7 +1,5 @@
 """Which logs a report asks for, and what it says once it has them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.analysis.explain.inline_logs import causes, explained, log, lost

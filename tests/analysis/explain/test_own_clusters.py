@@ -1,7 +1,5 @@
 """`hvc explain` on the logs of simulated scenarios, where the injected faults are the expected causes."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Text as people post it: without times or levels, with redactions, and with one message spread over paragraphs."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner, Result
 

@@ -1,7 +1,5 @@
 """Correlation of the logs of several nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner

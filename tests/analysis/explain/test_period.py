@@ -1,7 +1,5 @@
 """Reading a chosen period from long logs."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Logs of six weeks, built from the sample logs, recurring errors and harmless warnings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`hvc explain` without the libraries of its extra."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Builds events as Windows exports them."""
 
-from __future__ import annotations
-
 PROVIDER = "Microsoft-Windows-FailoverClustering"
 NAMED = '<Data Name="NodeName">HV-12</Data>'
 

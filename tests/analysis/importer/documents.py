@@ -1,7 +1,5 @@
 """Imports an exported cluster for the importer's tests."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`hvc import` and the export script. The script runs under real PowerShell, with stand-ins for Windows' cmdlets."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What an export or a list of VMs says reaches the verdicts and the advice of `hvc assess`."""
 
-from __future__ import annotations
-
 import pytest
 
 from analysis.assess.advice import advise

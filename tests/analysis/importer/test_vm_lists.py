@@ -1,7 +1,5 @@
 """`hvc import` of RVTools workbooks and CSV files."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from collections.abc import Sequence

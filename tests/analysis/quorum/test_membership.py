@@ -1,7 +1,5 @@
 """Checks that the quorum calculator's model predicts what the real cores do in the simulator."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads the gaps that the cmdlet reference lists."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

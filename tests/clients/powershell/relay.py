@@ -1,7 +1,5 @@
 """Copies bytes between sockets. As a program, it runs a command that reaches the lab only through a Unix socket."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

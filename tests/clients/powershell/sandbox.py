@@ -4,8 +4,6 @@ The container has no privileges and no network. It reaches the lab's API through
 only creates the file /tmp/machine-was-shut-down.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

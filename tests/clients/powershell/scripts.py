@@ -1,7 +1,5 @@
 """Checks the results of the test scripts of this folder."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Cluster Group, the witness and Invoke-CauRun, as a script and `hvc why` see them."""
 
-from __future__ import annotations
-
 import pytest
 
 from frontends.cli import run

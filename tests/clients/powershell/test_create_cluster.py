@@ -1,7 +1,5 @@
 """Building a cluster from bare hosts in PowerShell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each known difference is documented, reported and shown by a test. The system tests share a lab, and run in order."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

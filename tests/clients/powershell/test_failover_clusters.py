@@ -1,7 +1,5 @@
 """The FailoverClusters module and `hvc pwsh`, with real PowerShell. The tests share one lab, and run in order."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

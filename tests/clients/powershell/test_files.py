@@ -1,7 +1,5 @@
 """Where files live, and the recovery of VMs from their files, with real PowerShell."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Windows objects of the API, and the modules for a host, with real PowerShell. The tests share one lab."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

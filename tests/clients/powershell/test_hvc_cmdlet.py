@@ -1,7 +1,5 @@
 """`hvc CMDLET` with real PowerShell. The tests share one small lab."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A host's own drive does not depend on the cluster, with real PowerShell."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.clients.powershell.scripts import (

@@ -1,7 +1,5 @@
 """The example in examples/pester, run by real Pester with the commands of its guide."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every cmdlet, parameter and property in the reference is emulated or reported. The system tests share one lab."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

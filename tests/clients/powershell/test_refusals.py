@@ -1,7 +1,5 @@
 """What a user is told after a mistake or an operator's choice, and whether the remedy works as printed."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A volume that leaves with its VMs, and `Import-VM` in place, with real PowerShell."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.clients.powershell.scripts import (

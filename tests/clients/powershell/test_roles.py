@@ -1,7 +1,5 @@
 """Roles with resources, created and changed by scripts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.clients.powershell.scripts import HERE, assert_passes

@@ -4,8 +4,6 @@ Most of the CPU time of a short command goes into imports, and the tests run abo
 still gets its own process, working directory, environment and exit status. This module is also the server's program.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """`hvc assess` on a lab file and on a running lab."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Exit statuses, error output and lazy imports of `hvc`."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """How `hvc CMDLET` builds its line of PowerShell, and what it says if PowerShell is missing."""
 
-from __future__ import annotations
-
 import shlex
 
 import click

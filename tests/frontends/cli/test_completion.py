@@ -1,7 +1,5 @@
 """Shell completion offers the names in this machine's labs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs the `console` code blocks of the tutorials and the quick tour, and compares the output with what they show."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """What a new user types on the example with a guest cluster, without --lab."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter

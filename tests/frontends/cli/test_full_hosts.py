@@ -1,7 +1,5 @@
 """Two hosts with memory for one VM each, on real processes: moves, a failover that finds no memory, and the reports."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

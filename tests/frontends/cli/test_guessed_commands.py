@@ -1,7 +1,5 @@
 """What users of Docker, kubectl and Proxmox type before they read any help, on the default lab."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

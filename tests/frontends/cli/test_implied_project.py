@@ -1,7 +1,5 @@
 """When a command means its folder's compose project. `tests/docker/test_project_folders.py` has a real engine."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """With --json, a command prints one document to standard output. Times take a unit."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A local lab belongs to its lab file, and commands in a folder act on that folder's lab."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

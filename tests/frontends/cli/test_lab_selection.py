@@ -1,7 +1,5 @@
 """How a command selects its lab, and how its hints select the same lab."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """Frequent commands spend most of their time on imports, so they must not load what they do not use."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

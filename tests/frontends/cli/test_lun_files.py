@@ -1,7 +1,5 @@
 """`hvc lun ls`, `check` and `extract` on segmented, truncated, damaged and busy files."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Maintenance commands on a real lab, including those that return before completion."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files with tokens or with a guest's passwords can be read only by their owner."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

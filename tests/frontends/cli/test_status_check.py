@@ -1,7 +1,5 @@
 """`hvc status --check` agrees with what a client of the VM gets."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

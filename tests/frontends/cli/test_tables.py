@@ -1,7 +1,5 @@
 """The layout of `hvc status` and `hvc get journal`."""
 
-from __future__ import annotations
-
 import pytest
 
 from hvcluster.v1 import san_pb2

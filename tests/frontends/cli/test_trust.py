@@ -1,7 +1,5 @@
 """The trust check: remembered consent, the files that Compose reads, and exported VMs."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Untrusted files: what they may do without --trust, and how their text is escaped on a terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """The command line on Windows, imitated. tests/tools/test_windows_zip.py runs the real Windows build under Wine."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

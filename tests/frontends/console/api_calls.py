@@ -1,7 +1,5 @@
 """Calls the console's HTTP API."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """Fixtures for the API and page tests: a lab with its console, and a browser."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import subprocess

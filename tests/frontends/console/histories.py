@@ -1,7 +1,5 @@
 """Histories for the console to show, from cluster logs and from the simulator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from analysis.explain.analyse import analyse

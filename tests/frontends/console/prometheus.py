@@ -1,7 +1,5 @@
 """Runs a real Prometheus, configured from compose/watch, against a test console."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

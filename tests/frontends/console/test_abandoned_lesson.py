@@ -1,7 +1,5 @@
 """Abandoned lessons. These tests use no browser, because Playwright runs its own event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Every HTTP route needs a token, and the read-only link cannot act, through the API or through a page."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

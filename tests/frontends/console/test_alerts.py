@@ -1,7 +1,5 @@
 """The alerts of compose/watch, with a real Prometheus and lab. Each scenario fires exactly one alert."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

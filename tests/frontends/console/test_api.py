@@ -1,7 +1,5 @@
 """The HTTP API against a real lab. Its data, actions and errors match those of `hvc`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Schemathesis sends requests that violate the OpenAPI schema. The API must refuse them without harming the lab."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The console's clients, their strips, and the runs that it starts."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

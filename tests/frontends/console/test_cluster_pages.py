@@ -1,7 +1,5 @@
 """The overview, the tables and the frame in a real browser."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The notices, commands, events and clock of the overview and the tables, from facts alone."""
 
-from __future__ import annotations
-
 import shlex
 from types import SimpleNamespace
 from typing import Any, cast

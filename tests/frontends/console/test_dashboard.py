@@ -1,7 +1,5 @@
 """Validates the dashboard with Grafana's models, and the alert rules with promtool."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from enum import Enum, EnumType

@@ -1,7 +1,5 @@
 """Pages of other sites cannot use the console, its WebSocket, the API or a VM's port."""
 
-from __future__ import annotations
-
 import functools
 import http.server
 import json

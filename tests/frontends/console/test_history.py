@@ -1,7 +1,5 @@
 """The rows, outages and incidents of the timeline match what happened in the simulator."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """The console's HTTP server with clients that idle or half-close."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

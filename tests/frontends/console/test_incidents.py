@@ -1,7 +1,5 @@
 """Logs of real clusters produce the same scenes and explanations as a lab."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

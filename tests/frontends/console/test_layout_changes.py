@@ -1,7 +1,5 @@
 """The console in a real browser while VMs and disks change. The shared lab must not change, so it is not used."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

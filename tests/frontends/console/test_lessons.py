@@ -1,7 +1,5 @@
 """Lessons in a real browser."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """`/metrics` of a real lab, checked against the names and values of windows_exporter."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

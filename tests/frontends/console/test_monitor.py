@@ -1,7 +1,5 @@
 """The lab monitor reconnects after failures, and fact streams have no gaps."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The side panel reports the result of each button click."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A scene built from facts alone matches the cluster's own state."""
 
-from __future__ import annotations
-
 import pytest
 
 from frontends.api.live import playback

@@ -1,7 +1,5 @@
 """The quorum calculator agrees with the simulator."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import parse_qsl
 

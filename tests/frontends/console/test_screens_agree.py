@@ -1,7 +1,5 @@
 """The console's pages, `hvc status`, `hvc get` and the metrics show the same state of one simulated lab."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """The timeline and the quorum calculator in a real browser, for a simulated cluster with two sites."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The simulations behind the Assess and What if pages: their starting point, their process and their replays."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """A lab with WinRM endpoints, and real clients for it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -102,7 +100,7 @@ def process_state(pid: int) -> str:
     """Return the kernel's letter for a process's state, or "" if the process has exited."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0].strip("ZX")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

@@ -1,7 +1,5 @@
 """Ruby's gems and OpenTofu run commands and upload files. The tests share a lab with HTTPS."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

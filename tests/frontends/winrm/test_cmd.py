@@ -1,7 +1,5 @@
 """The imitation of cmd.exe. Programs are not started here; test_endpoints.py and test_clients.py do that."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """The WinRM endpoints of a real lab, used by pywinrm, pypsrp and Ansible."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib
@@ -131,7 +129,7 @@ def test_pypsrp_exchanges_objects_large_messages_and_secure_strings(lab: WinrmLa
         assert [invoke(pool, f"{number} + 1") for number in range(20)] == [[number + 1] for number in range(20)]
         text = hashlib.shake_128().hexdigest(300_000)
         doubler = PowerShell(pool).add_script("$input | ForEach-Object { $_ * 2 }")
-        assert doubler.invoke([text, 21]) == [text * 2, 42]  # type: ignore[arg-type]  # pypsrp needs a list
+        assert doubler.invoke([text, 21]) == [text * 2, 42]
         failing = PowerShell(pool).add_script("Get-Item /missing")
         failing.invoke()
         assert str(failing.streams.error[0].fq_error).startswith("PathNotFound")

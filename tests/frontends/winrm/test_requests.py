@@ -1,7 +1,5 @@
 """Parsing of WinRM requests, and the errors of a lab without WinRM."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Sample lab files with a real VM."""
 
-from __future__ import annotations
-
 from typing import Final
 
 LAB: Final = """cluster = { name = "LAB" }

@@ -1,7 +1,5 @@
 """Sample lab files, and the means to validate one."""
 
-from __future__ import annotations
-
 import json
 
 import jsonschema_rs

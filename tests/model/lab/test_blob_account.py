@@ -1,7 +1,5 @@
 """Connection strings of blob storage accounts."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 

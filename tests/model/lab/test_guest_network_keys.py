@@ -1,7 +1,5 @@
 """The lab file's keys for the network of real VMs, and the configurations that follow from them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

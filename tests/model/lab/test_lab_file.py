@@ -1,7 +1,5 @@
 """Parsing and validation of lab files."""
 
-from __future__ import annotations
-
 import contextlib
 import tomllib
 from pathlib import Path

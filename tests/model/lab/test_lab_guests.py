@@ -1,7 +1,5 @@
 """Parsing and validation of guest clusters in lab files."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.lab import guest_clusters, lab_file

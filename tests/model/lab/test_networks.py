@@ -1,7 +1,5 @@
 """The `[[cluster_network]]` and `[[adapter]]` tables, and the names that commands take from them."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.networks import DEFAULT_NETWORKS, Adapter, NetworkOrder

@@ -1,7 +1,5 @@
 """The keys and names that describe a real cluster, and what a running or simulated lab says about them."""
 
-from __future__ import annotations
-
 import asyncio
 import tomllib
 from pathlib import Path

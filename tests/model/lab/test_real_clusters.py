@@ -1,7 +1,5 @@
 """Lab files as an administrator writes them, and the JSON Schema that checks them in an editor."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The keys `image`, `ports` and `readiness` of a VM."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

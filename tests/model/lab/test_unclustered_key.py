@@ -1,7 +1,5 @@
 """The key `clustered` of a VM."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """The `[[vm.disk]]` tables of a lab file."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """The `[windows]` table of a lab file."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,10 +1,7 @@
 """An array process, and a node that owns and exports one of its disks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from typing import TypeVar
 
 import pytest
 import pytest_asyncio
@@ -32,10 +29,9 @@ NAMES = tuple(initiator_name(name) for name in ("HyperV-1", "HyperV-2", "HyperV-
 OLD, NEW = (ReservationKey(FencingToken(n), NodeId(n)) for n in (1, 2))
 ISID = bytes.fromhex("801234560000")
 BLOCK = b"\x5a" * BLOCK_BYTES
-T = TypeVar("T")
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def in_thread[T](work: Callable[[], T]) -> T:
     """Run blocking work in a thread, leaving the event loop free for the exporter."""
     async with asyncio.timeout(DEADLINE_S):
         return await asyncio.to_thread(work)

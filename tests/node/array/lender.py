@@ -3,8 +3,6 @@
 Arguments: the array's iSCSI port, the fencing token to use, and the reservation key to preempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

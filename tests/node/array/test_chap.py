@@ -1,7 +1,5 @@
 """One-way and mutual CHAP between a node and a real array process."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

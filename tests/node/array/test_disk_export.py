@@ -1,7 +1,5 @@
 """Disks exported to programs, with a real array and owners that are preempted at the worst moment."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Redirected I/O through a peer, with a real array and real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

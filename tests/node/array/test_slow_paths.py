@@ -1,7 +1,5 @@
 """Real paths to an array that is slow, silent or behind a bad network, on both transports (decision 0050)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

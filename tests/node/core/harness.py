@@ -1,9 +1,5 @@
 """A test harness for one real node core, with a manual clock and an in-memory store."""
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from model.cluster.definition import ClusterDefinition, initial_store_id
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
@@ -17,8 +13,6 @@ from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
 from sim.faults.run_seed import Plan
-
-M = TypeVar("M", bound=Message)
 
 
 def cluster(nodes: int = 3, *, witness: bool = False, vms: int = 1) -> ClusterDefinition:
@@ -101,7 +95,7 @@ class NodeHarness:
         """Deliver a direct message from a peer."""
         return self.feed(MessageReceived(NodeId(sender), store or self.store(sender), Incarnation(1), message))
 
-    def sent(self, kind: type[M], to: int | None = None) -> list[M]:
+    def sent[M: Message](self, kind: type[M], to: int | None = None) -> list[M]:
         """Return the messages of this type that the last event sent."""
         sends = [effect for effect in self.effects if isinstance(effect, Send)]
         return [s.message for s in sends if isinstance(s.message, kind) and to in (None, s.to)]

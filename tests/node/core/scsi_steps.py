@@ -1,11 +1,8 @@
 """Runs reservation procedures step by step against the real array core, with injected losses and crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Generic, TypeVar
 
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import UNKNOWN, Command, FullStatus, PersistentReserveIn, ReserveIn, Result, Status, Write
@@ -13,7 +10,6 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, ScsiBatch, Steps, Wait
 from tests.san.core.array_driver import LUN, Bench, nexus
 
-T = TypeVar("T")
 PATH_A, PATH_B = PathName("A"), PathName("B")
 
 
@@ -39,7 +35,7 @@ def key(fencing_token: int, node: int) -> ReservationKey:
 
 
 @dataclass
-class ProcedureRun(Generic[T]):
+class ProcedureRun[T]:
     """A procedure running on one node. `wire` decides the fate of each batch by its number."""
 
     bench: Bench

@@ -3,8 +3,6 @@
 Most numbers come from small ranges, so that values often refer to the same node, group or fencing token.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

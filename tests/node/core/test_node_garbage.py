@@ -1,7 +1,5 @@
 """A node core never raises, whatever input it gets from peers, the array and operators, in any order."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

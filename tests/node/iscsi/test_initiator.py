@@ -1,7 +1,5 @@
 """The node's initiator against the array's target, both in memory, and against a misbehaving target."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, field
 

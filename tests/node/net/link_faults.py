@@ -1,7 +1,5 @@
 """Sets the routes and link faults of adapters that run without a node."""
 
-from __future__ import annotations
-
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.links.impairment import Impairment

@@ -1,7 +1,5 @@
 """Heartbeat networks on real brokers: delivery, invalid messages and broker failures."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -368,7 +366,7 @@ async def test_frozen_broker_is_detected_without_blocking_the_loop(broker: Broke
             await until(tick)
         finally:
             os.kill(broker.pid, signal.SIGCONT)
-        pauses = map(sub, turns[1:], turns)  # load may cause some long pauses, but not most
+        pauses = map(sub, turns[1:], turns, strict=False)  # load may cause some long pauses, but not most
         assert median(pauses) < 0.5, "the event loop was blocked"
         await until(lambda: one.bus.connected and two.bus.connected)
         await one.reaches(two, 2)

@@ -1,7 +1,5 @@
 """Message encoding: valid messages round-trip, and invalid ones are rejected without crashing."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A running node learns the address of a new host from its configuration file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.cluster.vocabulary import NodeId

@@ -1,7 +1,5 @@
 """A memory stream that fails gives a reason that an operator can act on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Messages between nodes on real sockets: ordering, loss, invalid senders and port probes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Which of a guest's frames the faults of its host's links affect. The guest runs on node 1."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import DEFAULT_LINK

@@ -1,7 +1,5 @@
 """The worker thread of a resource replies to every call."""
 
-from __future__ import annotations
-
 import queue
 from collections.abc import Mapping
 from typing import NoReturn

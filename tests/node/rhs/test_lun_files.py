@@ -1,7 +1,5 @@
 """SQLite on a block device: committed data survives a power failure during any write."""
 
-from __future__ import annotations
-
 import random
 
 import apsw

@@ -1,7 +1,5 @@
 """The resource monitor process: resource types, scripts, hangs, crashes and cleanup."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Role services on exported disks, tested with clients that track acknowledged writes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The fact log rotates without losing a line or repeating a sequence number."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The saved state on a real disk: acknowledged saves survive a kill, and damaged files are rejected."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """A guest node's saved state in the sectors of its VM's disk."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """A guest with its array, for the tests of what the guest serves."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

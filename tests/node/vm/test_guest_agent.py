@@ -1,7 +1,5 @@
 """The heartbeat of a real VM, with a socket in place of the guest agent's port."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

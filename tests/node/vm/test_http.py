@@ -1,7 +1,5 @@
 """The HTTP service of VMs, with real client sockets and the array's core as storage."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -1,7 +1,5 @@
 """A real VM's image over NBD, with QEMU's tools as clients and a real array behind two paths."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The NBD server's framing and bounds, with a raw client and no array."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

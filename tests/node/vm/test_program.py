@@ -1,7 +1,5 @@
 """Programs in VMs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

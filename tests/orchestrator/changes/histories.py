@@ -3,8 +3,6 @@
 The user tells disks apart only by the marks on them, never by their ids or paths.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import count

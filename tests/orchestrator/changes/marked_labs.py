@@ -1,7 +1,5 @@
 """A lab in the simulator and one on processes, on whose disks a test writes marks and reads them from the array."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Pairs of lab files, of which the second can be applied to the first without erasing data."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any, Final
 

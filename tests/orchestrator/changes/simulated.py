@@ -1,7 +1,5 @@
 """A lab in the simulator that takes edits of its file, with the planning and the operations of a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import ntpath
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """The lab file that the example tests of edits start from."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.changes.edits import KeyLines

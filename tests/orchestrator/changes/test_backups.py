@@ -1,7 +1,5 @@
 """Tests for backing up and restoring cluster settings."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

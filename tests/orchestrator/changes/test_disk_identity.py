@@ -1,7 +1,5 @@
 """An entry keeps its disk, consent is for one disk, and a reverted edit is undone."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Edits of a lab file that keep what operators have changed, keep or erase disks, or are refused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

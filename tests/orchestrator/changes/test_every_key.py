@@ -1,7 +1,5 @@
 """Every key of the lab file's schema can be edited, or is on the documented list of refusals."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

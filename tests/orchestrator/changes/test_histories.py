@@ -1,7 +1,5 @@
 """Over a history of edits, operations and drills, only a named disk loses a mark, and each VM has the right disks."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

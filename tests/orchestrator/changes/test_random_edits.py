@@ -1,7 +1,5 @@
 """Applying a lab file B to a running A gives the configuration of a fresh B, and keeps the data."""
 
-from __future__ import annotations
-
 import re
 from random import Random
 

@@ -1,7 +1,5 @@
 """`hvc up` with edits of VMs that have an image."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

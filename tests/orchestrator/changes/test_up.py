@@ -1,7 +1,5 @@
 """`hvc up` with an edited lab file, on real processes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Which attacks `hvc chaos` finds in the example labs, and how it draws them."""
 
-from __future__ import annotations
-
 import functools
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hvc chaos` and `hvc run --running` on a lab of real processes: the verdict passes, and fails for true reasons."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Which faults a covering set has, and which VMs they hit."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.errors import Failure

@@ -1,7 +1,5 @@
 """What a killed run leaves is shown, and is undone by `hvc heal --all` or by the next run."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

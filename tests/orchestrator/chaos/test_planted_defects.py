@@ -1,7 +1,5 @@
 """No lab with a planted defect passes `hvc chaos` with default options, or the replay of that run."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hvc chaos` on roles that run the user's own programs and scripts."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

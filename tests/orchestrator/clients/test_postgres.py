@@ -1,7 +1,5 @@
 """PostgreSQL in a real VM, through every kind of fault. The first run builds its image, which downloads packages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model import operations as op

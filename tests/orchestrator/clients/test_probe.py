@@ -1,7 +1,5 @@
 """The probe reads back only what it must, and never fills a disk."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Roles that keep their data on the group's disk, through two failovers on real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

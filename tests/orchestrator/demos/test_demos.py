@@ -1,7 +1,5 @@
 """Tests for `hvc demo`: the topology drawing, the summary table, and the guest cluster demos on real processes."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """A lab with a VM named X of each kind, and a way to tell from an exported disk which of its writes that holds."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools

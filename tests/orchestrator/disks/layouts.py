@@ -1,7 +1,5 @@
 """The lab in which tests add VMs and volumes."""
 
-from __future__ import annotations
-
 LAB = """
 cluster = { name = "GROWS", timing = "lab" }
 node = [{ name = "HyperV-1", transport = "iscsi" }, { name = "HyperV-2", transport = "iscsi" }]

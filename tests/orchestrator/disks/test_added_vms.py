@@ -1,7 +1,5 @@
 """Adding, moving and removing VMs and disks on real processes, through `hvc`."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checkpoints of a running VM, their export, and restoring a VM from a file in the same or another cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Every feature of the virtual disk layer, for each kind of VM, on real processes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

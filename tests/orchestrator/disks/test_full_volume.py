@@ -1,7 +1,5 @@
 """Checkpoints, a full volume and other run-time changes on real processes, through `hvc`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

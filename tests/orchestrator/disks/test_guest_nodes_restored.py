@@ -1,7 +1,5 @@
 """A guest cluster survives the restore of its nodes from checkpoints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Imports and exports beside other operators. A callback that blocks stands for a command that is frozen."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The image of a real VM on its way to the array and back, on real processes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

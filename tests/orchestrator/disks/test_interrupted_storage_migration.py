@@ -1,7 +1,5 @@
 """What `hvc vm move-storage` reports when its migration is interrupted, or followed by another operator's."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import (

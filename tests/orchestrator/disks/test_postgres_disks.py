@@ -1,7 +1,5 @@
 """PostgreSQL under load, with its log on a second disk, while its VM's disks are worked on."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """A VHD import and the reservations on its LUN."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """Moving LUNs between labs, reading their files and erasing them, on real processes."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

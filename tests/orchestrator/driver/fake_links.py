@@ -1,7 +1,5 @@
 """The link faults of a fake lab. As in containers, each node has its own copy of the table."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence

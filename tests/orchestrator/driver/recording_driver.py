@@ -1,7 +1,5 @@
 """A driver that records its calls, for a lab with sites."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NO_NODE

@@ -1,7 +1,5 @@
 """`compose.remove` when the Docker engine refuses to remove a network."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

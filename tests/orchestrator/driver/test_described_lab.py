@@ -1,7 +1,5 @@
 """A lab file counts as edited only if `hvc up` would find an edit in it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Selection of the Docker engine, and the errors when it is unreachable."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

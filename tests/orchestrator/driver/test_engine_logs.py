@@ -1,7 +1,5 @@
 """Which files the engine reads from a container. `tests/docker/test_logged_faults.py` reads real ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.errors import Failure

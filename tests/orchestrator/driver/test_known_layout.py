@@ -1,7 +1,5 @@
 """The cached layout gives every command the cluster's current definition."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, Role, VirtualDisk

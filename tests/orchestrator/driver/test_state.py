@@ -1,7 +1,5 @@
 """Lab directories of unknown formats are refused. `tests/upgrade/` opens those of earlier versions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

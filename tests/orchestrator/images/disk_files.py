@@ -1,7 +1,5 @@
 """Creates, changes and reads disk image files."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct

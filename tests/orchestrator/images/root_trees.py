@@ -1,7 +1,5 @@
 """Root file systems for the image builder, and the programs that it needs."""
 
-from __future__ import annotations
-
 import struct
 import tarfile
 from io import BytesIO

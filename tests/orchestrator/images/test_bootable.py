@@ -1,7 +1,5 @@
 """Which firmware boots an image, and why none does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """The image builder. The tests that build an image download Debian's kernel if it is not cached."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

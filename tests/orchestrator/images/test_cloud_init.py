@@ -1,7 +1,5 @@
 """Debian's cloud-init in a real VM. The test downloads the system that docs/reference/real-vm-hardware.md describes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

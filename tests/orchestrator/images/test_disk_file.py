@@ -1,7 +1,5 @@
 """A written VHD or VHDX reads back the same, also in 7-Zip. libvhdi misreads chains, and qemu-img opens none."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from uuid import UUID
 

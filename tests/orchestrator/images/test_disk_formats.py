@@ -1,7 +1,5 @@
 """Other disk formats are detected, and either converted or refused with a command that converts them."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -1,7 +1,5 @@
 """Which images a lab accepts, and the disks that it gives them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The firmware and devices of real VMs, as their guests see them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """VHD files: interoperability with QEMU, and detection of damage."""
 
-from __future__ import annotations
-
 import json
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A VHDX gives the data that Hyper-V would read, or an error."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from pathlib import Path

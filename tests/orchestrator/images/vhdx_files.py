@@ -1,7 +1,5 @@
 """Builds the VHDX files that no installed program writes: those with a parent, or with a log to replay."""
 
-from __future__ import annotations
-
 from struct import pack
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Helper for test_ties.py: start a tied lab, print its pids, and wait until killed."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

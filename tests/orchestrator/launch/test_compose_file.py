@@ -1,7 +1,5 @@
 """The compose file and the stack of a lab fit what its containers derive from the lab file."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What the services of generated compose files can reach."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

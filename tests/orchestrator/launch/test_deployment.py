@@ -1,7 +1,5 @@
 """Every process of a lab gets a configuration that it accepts, wherever it runs."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Local labs without /proc and the functions that only Linux has. This imitates macOS; it is not a run on macOS."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

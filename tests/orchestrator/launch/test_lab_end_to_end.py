@@ -1,7 +1,5 @@
 """End-to-end tests of a lab through the CLI, from `hvc up` to `hvc down`, with real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

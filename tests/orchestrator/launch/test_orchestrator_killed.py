@@ -1,7 +1,5 @@
 """A lab does not depend on the command that started it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How a compose project recognizes its lab file. tests/docker/test_project_folders.py runs the containers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

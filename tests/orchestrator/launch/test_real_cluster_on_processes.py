@@ -1,7 +1,5 @@
 """A lab with the names, sizes and sites of a real cluster, on real processes."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

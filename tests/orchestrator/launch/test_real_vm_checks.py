@@ -1,7 +1,5 @@
 """The reasons for which a lab with a real VM is not started."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

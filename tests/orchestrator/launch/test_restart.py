@@ -1,7 +1,5 @@
 """What `hvc up` keeps from a lab's last start, and how it and other waiting commands end."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Running labs refuse callers without the right credentials, log that, and stay healthy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import importlib

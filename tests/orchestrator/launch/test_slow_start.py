@@ -1,7 +1,5 @@
 """A process that starts slowly, as on a busy machine, must not stay dead."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

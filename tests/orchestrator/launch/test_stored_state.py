@@ -1,7 +1,5 @@
 """Stored state survives damage, name collisions and concurrent commands; only what the user named is deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A tied lab stops with its owner, and signals reach only the intended process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The format of a line of the cluster log."""
 
-from __future__ import annotations
-
 import re
 
 LINE = re.compile(

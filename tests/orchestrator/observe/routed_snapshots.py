@@ -1,7 +1,5 @@
 """Snapshots whose nodes report their routes."""
 
-from __future__ import annotations
-
 from orchestrator.observe.snapshot import Snapshot
 from tests.support.snapshots import answer, snapshot
 

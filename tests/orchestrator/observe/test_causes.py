@@ -1,7 +1,5 @@
 """Tests for the analysis behind `hvc why`, using simulated and hand-made facts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

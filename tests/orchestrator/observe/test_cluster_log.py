@@ -1,7 +1,5 @@
 """Tests for the format of the cluster log and the event log."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

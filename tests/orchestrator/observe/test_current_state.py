@@ -1,7 +1,5 @@
 """The first line of `hvc why` names what is wrong with a VM that the cluster reports as online."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import (

@@ -1,7 +1,5 @@
 """`hvc log --follow` prints each fact once, however often it has to reconnect."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator

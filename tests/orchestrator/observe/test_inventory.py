@@ -1,7 +1,5 @@
 """Tests for the columns, states and output formats of `hvc get`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Each kind of readiness probe, against a server that stands in for the guest."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that read logs, events and explanations from a running lab with one dead node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The heartbeat of a Linux guest with the QEMU guest agent. The first run builds the PostgreSQL image."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

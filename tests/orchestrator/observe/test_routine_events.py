@@ -1,7 +1,5 @@
 """The events of normal operation, derived from the facts of simulated scenarios."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.history.recorded import RecordedFact, as_recorded

@@ -1,7 +1,5 @@
 """The short form of a demo omits details, but never a failure or the end of a line."""
 
-from __future__ import annotations
-
 import pytest
 
 from orchestrator.observe.narration.story_narrator import StoryNarrator

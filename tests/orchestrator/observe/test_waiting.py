@@ -1,7 +1,5 @@
 """A wait shows what it waits for, and ends with the reason when that can no longer happen."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A host joins a running lab, and no other process restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`hvc add node` returns only when the node has joined."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Roles that are added to a running lab of real processes: their data, the owner's consent, and guest clusters."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

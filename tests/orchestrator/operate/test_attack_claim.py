@@ -1,7 +1,5 @@
 """The claim on a lab whose nodes store it, as in containers, between runs that cannot see each other's pids."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import cast

@@ -1,7 +1,5 @@
 """Building, removing and rebuilding a cluster with `hvc`, on processes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What ignores a degraded link is said next to the result."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

@@ -1,7 +1,5 @@
 """The drills of the guide to disaster recovery, one after another on the same data."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Fencing of a frozen owner on real processes, verified with the array's journal."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

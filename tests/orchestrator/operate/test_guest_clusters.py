@@ -1,7 +1,5 @@
 """A guest cluster on a host cluster, driven through the CLI, with real processes at both levels."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

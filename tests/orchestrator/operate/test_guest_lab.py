@@ -1,7 +1,5 @@
 """Tests for the guest cluster driver. An operation on a guest node affects its whole VM, but not its host."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for the quorum check that precedes the replacement of a guest node's disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import (

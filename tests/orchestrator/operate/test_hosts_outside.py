@@ -1,7 +1,5 @@
 """Foreign initiators (libiscsi) on the array of a running lab."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

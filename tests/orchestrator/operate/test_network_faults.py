@@ -1,7 +1,5 @@
 """Faults of the cluster networks on real processes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

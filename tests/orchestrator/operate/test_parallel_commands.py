@@ -1,7 +1,5 @@
 """`hvc` commands that run at the same time, or that change what a backup holds, on one lab of real processes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

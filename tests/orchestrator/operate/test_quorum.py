@@ -1,7 +1,5 @@
 """Replacing the witness of a lab of real processes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

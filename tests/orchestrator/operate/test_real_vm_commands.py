@@ -1,7 +1,5 @@
 """`hvc exec`, `hvc guests` and the clock, with two guests from one image of `hvc vhd build`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

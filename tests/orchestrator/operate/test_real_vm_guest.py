@@ -1,7 +1,5 @@
 """What a real VM's guest can do and sees: its image, its console, restarts, shutdowns and a stalled disk."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

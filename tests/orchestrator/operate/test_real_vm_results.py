@@ -1,7 +1,5 @@
 """Commands tell the truth about a real VM's guest: whether it is ready, and whether it lost its power."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

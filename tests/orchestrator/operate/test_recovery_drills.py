@@ -1,7 +1,5 @@
 """The drills of the guide to disaster recovery that need neither QEMU nor containers."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

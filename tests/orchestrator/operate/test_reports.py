@@ -1,7 +1,5 @@
 """Commands report the true outcome of a full disk, a failback, an outage, a shared volume and a large disk."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

@@ -1,7 +1,5 @@
 """Tests for how an `OutgoingRequest` is repeated, over real gRPC."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace

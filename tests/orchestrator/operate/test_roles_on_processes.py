@@ -1,7 +1,5 @@
 """A role with several resources on real processes: start order, restart policy, failover and cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

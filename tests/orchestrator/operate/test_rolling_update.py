@@ -1,7 +1,5 @@
 """Tests for the order of a rolling update, and for how it is described."""
 
-from __future__ import annotations
-
 import tomllib
 
 from frontends.cli.cluster.nodes import update

@@ -1,7 +1,5 @@
 """`hvc kill`, `start`, `cut` and `heal` of a site or rack, against a driver that records its calls."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

@@ -1,7 +1,5 @@
 """The protocol of `hvc chaos --client`, with real client processes. Each member of the application is a file."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

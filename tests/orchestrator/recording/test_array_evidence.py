@@ -1,7 +1,5 @@
 """Two writers are found also on a LUN that its disk or volume has left before the end of the run."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A client stays with its VM, even if another VM has taken its address and the recorder has not noticed yet."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import cast
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """What a link fault that another program has injected accounts for, and the step that repeats it."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NodeId

@@ -1,7 +1,5 @@
 """A lab started by a separate orchestrator process survives that process and is always cleaned up."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

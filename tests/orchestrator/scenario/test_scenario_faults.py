@@ -1,7 +1,5 @@
 """The fault injector for real labs, tested against a fake driver."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import cast

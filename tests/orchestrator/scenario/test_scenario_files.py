@@ -1,7 +1,5 @@
 """Validation of scenario files, which is the same for `hvc sim run` and `hvc run`."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

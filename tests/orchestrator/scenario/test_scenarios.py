@@ -1,7 +1,5 @@
 """Runs a covering set of scenarios on real processes, and all of them nightly."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

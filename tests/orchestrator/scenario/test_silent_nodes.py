@@ -1,7 +1,5 @@
 """A running node that does not reply is not evidence of anything, and a short pause does not cost it its VMs."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every kind of expectation can fail on real processes, and a lab is not healthy when clients cannot reach a VM."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

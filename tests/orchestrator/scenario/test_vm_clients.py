@@ -1,7 +1,5 @@
 """A scenario on real processes writes to the VMs that its steps add, and verifies those writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs a scenario on processes for a test."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

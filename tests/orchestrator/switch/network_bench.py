@@ -1,7 +1,5 @@
 """A guest network without a lab, and QEMU attached to it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The switch's network between real VmNetwork services and a real array. The test itself plays the guests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

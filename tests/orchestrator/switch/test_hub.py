@@ -1,7 +1,5 @@
 """The hub of a real VM, between real clients and QEMU guests behind the nodes' VmNetwork service."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

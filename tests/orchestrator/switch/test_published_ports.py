@@ -1,7 +1,5 @@
 """Fixed, kept and floating ports of real VMs, on real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """A real VM's address and running guest through live migrations, failovers and faults, on real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

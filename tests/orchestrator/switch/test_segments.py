@@ -1,7 +1,5 @@
 """Where the switch sends the frames of guests, and how it answers DHCP and DNS."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 from socket import inet_aton

@@ -1,7 +1,5 @@
 """The virtual switch on real sockets: routing to the newest owner, half-close, timeouts and connection limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Tests for cluster validation: what passes, warns and fails, and that the cluster's own disks are left alone."""
 
-from __future__ import annotations
-
 import html.parser
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the history of an imagined run with one VM, D1, whose client sends a request every half second."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import ArrayLayout, ExecutedCommand
 from model.scenario.criteria import Criteria

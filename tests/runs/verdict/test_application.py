@@ -1,7 +1,5 @@
 """The checks of the application in the guests, on imagined histories."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.scenario.criteria import Criteria

@@ -1,7 +1,5 @@
 """How a client's requests become gaps in service."""
 
-from __future__ import annotations
-
 from runs.verdict.gaps import ClientStats, Gap
 from runs.verdict.records import ClientKind, ClientStarted, ClientStopped, RequestEnded, RequestOutcome
 

@@ -1,7 +1,5 @@
 """The verdict on imagined histories."""
 
-from __future__ import annotations
-
 import contextlib
 import tracemalloc
 from pathlib import Path

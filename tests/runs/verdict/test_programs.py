@@ -1,7 +1,5 @@
 """The checks of roles' programs and of the verify command, on imagined histories."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.scenario.criteria import Criteria

@@ -1,7 +1,5 @@
 """The MQTT client of the nodes and the switch."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Lets a test that runs as root open sockets as another Unix user."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

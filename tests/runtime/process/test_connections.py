@@ -1,7 +1,5 @@
 """Connection limits, and HTTP servers with clients that idle or half-close."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

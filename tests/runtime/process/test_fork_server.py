@@ -1,7 +1,5 @@
 """Forked programs must behave like normally started child processes."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

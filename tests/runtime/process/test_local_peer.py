@@ -1,7 +1,5 @@
 """The user at the other end of a local connection."""
 
-from __future__ import annotations
-
 import os
 import socket
 

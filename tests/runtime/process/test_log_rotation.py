@@ -1,7 +1,5 @@
 """Logs stay below their size limit, and their readers keep working."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

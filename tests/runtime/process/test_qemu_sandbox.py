@@ -1,7 +1,5 @@
 """QEMU gets its seccomp filter unless it says that it has none."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node's view crosses the wire unchanged."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Issues credentials for tests, and the kinds of credentials that must be refused."""
 
-from __future__ import annotations
-
 import shutil
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When a node's consent to a resource ends."""
 
-from __future__ import annotations
-
 import os
 import py_compile
 import time

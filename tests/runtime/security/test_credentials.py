@@ -1,7 +1,5 @@
 """Issuing and loading credentials, and the rules for logins to the array."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Both brokers enforce the MQTT part of the access table."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """A test driver for the array's core, with in-memory blocks and saved images."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from model.cluster.vocabulary import BLOCK_BYTES, Instant, LunId, PathName

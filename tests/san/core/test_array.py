@@ -1,7 +1,5 @@
 """The array's core apart from reservations: sessions, unit attentions, block I/O, masking, administration, journal."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

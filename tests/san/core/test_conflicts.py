@@ -1,7 +1,5 @@
 """The reservation conflict tables, transcribed independently from the standards."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, PathName

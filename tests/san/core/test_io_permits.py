@@ -1,7 +1,5 @@
 """I/O permits must agree with what `Array.handle` decides for each individual command."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from random import Random
 

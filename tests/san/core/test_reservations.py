@@ -1,7 +1,5 @@
 """Each service action of PERSISTENT RESERVE OUT and IN, as specified in SPC-4 5.13."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES

@@ -1,7 +1,5 @@
 """Compares the reservation code with a naive model of SPC-4 5.13 over random commands and power losses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """RESET NEXUS ends the sessions of one of the sender's own paths, and no others."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, PathName

@@ -1,7 +1,5 @@
 """CDBs and parameter lists for tests, encoded by hand from SPC-4 and SBC-3."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -4,8 +4,6 @@ The input determines the whole run, so any failure can be replayed. Lengths, tag
 asks for them to be corrupted.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections import Counter

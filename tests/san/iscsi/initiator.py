@@ -1,7 +1,5 @@
 """A minimal in-memory initiator for a real array core. It builds PDUs by hand so that tests can send invalid ones."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, field
 

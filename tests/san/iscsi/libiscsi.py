@@ -3,8 +3,6 @@
 Every call blocks until it has a response. A broken connection is not re-established.
 """
 
-from __future__ import annotations
-
 import ctypes as c
 import functools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The iSCSI target's handling of commands: data transfer, ordering, errors and reservations."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The array's per-session and per-LUN counters, on both the fast and the normal path."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, PathName

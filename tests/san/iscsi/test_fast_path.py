@@ -1,7 +1,5 @@
 """The fast path produces exactly the same bytes as the normal path."""
 
-from __future__ import annotations
-
 import struct
 from random import Random
 

@@ -1,7 +1,5 @@
 """A short run of the fuzz targets under Hypothesis. `make bench NAME=iscsi-fuzz` runs them for longer."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

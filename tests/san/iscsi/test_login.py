@@ -1,7 +1,5 @@
 """The target's login phase: key negotiation, authentication and refusals."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Any

@@ -3,8 +3,6 @@
 The tables are transcribed from SPC-4 tables 65 and 66 and SBC-3 table 13, independently of the array's own table.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """EXTENDED COPY: addressing, access control and status, with the layouts of SPC-4 6.4."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

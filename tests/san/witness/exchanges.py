@@ -1,7 +1,5 @@
 """Sends requests to a witness server."""
 
-from __future__ import annotations
-
 import asyncio
 
 from model.storage.witness_file import ShareReply, ShareRequest

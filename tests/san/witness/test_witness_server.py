@@ -1,7 +1,5 @@
 """The file share and cloud witness servers as real processes, and witnesses on a mounted share."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The cores never do what a checker reports, and seldom what it excuses. So most o
 show an event to a checker directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

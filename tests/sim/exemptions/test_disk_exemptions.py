@@ -1,7 +1,5 @@
 """Which late writes, lost writes and wrong reads pass, and which do not."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """When a missing leader, a lost quorum or an unusual vote passes, and when it does not."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

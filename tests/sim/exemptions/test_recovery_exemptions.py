@@ -1,7 +1,5 @@
 """What may be left when a cluster has recovered, and what may not."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

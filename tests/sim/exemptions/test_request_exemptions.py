@@ -1,7 +1,5 @@
 """Which oddities of the database and of requests pass, and which do not."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.policy import AffinityRule, RuleKind
 from model.values import replace

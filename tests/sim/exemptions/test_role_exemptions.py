@@ -1,7 +1,5 @@
 """Which calls to resources and which claims of health pass, and which do not."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

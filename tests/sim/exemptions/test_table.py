@@ -1,7 +1,5 @@
 """Every exemption is used by a checker, tested from both sides, and listed in a campaign's report."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """Random fault schedules: a short sample of what `hvc sim explore` runs for hours."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.faults.labs import random_plan

@@ -1,7 +1,5 @@
 """`hvc sim explore`: results do not depend on the workers, and survive the death of a worker or of the campaign."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

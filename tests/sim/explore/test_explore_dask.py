@@ -1,7 +1,5 @@
 """`hvc sim explore --dask`: a real Dask cluster with two workers gives the same report as local processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A seed that only the verdict fails is saved as a scenario that fails in the same way."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The shrinker reduces a failing seed to a small scenario file that fails in the same way."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

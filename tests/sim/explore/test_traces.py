@@ -1,7 +1,5 @@
 """Traces are identical under every hash seed and every supported Python version."""
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

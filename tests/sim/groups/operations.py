@@ -1,7 +1,5 @@
 """Labs and requests for the tests of operations on groups."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import AffinityRule, GroupSet, Policy

@@ -1,7 +1,5 @@
 """Every path that gives a group to a node applies the same checks, and reports why a node cannot take it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

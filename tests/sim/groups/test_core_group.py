@@ -1,7 +1,5 @@
 """Cluster Group: its owner is the leader, its resources have stored states, and its witness can be taken offline."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

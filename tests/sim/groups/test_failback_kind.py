@@ -1,7 +1,5 @@
 """How a VM travels when it fails back, in each version of Windows Server."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """The VMs of a new lab start on their owners, also if the hosts start at different times."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NodeId

@@ -1,7 +1,5 @@
 """Host shutdown: what happens to the host's VMs, and that the shutdown always completes."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

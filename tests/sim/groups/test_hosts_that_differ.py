@@ -1,7 +1,5 @@
 """Moves and failovers between hosts with different processors, switches and local files."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """VM monitoring (Add-ClusterVMMonitoredItem): failures of monitored and unmonitored services in a VM."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.policy import Policy

@@ -1,7 +1,5 @@
 """Off, Saved and Paused are different states, whatever the VM's OfflineAction is."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A quarantined node reconnects while its VMs still run: they are live-migrated away before it is removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NodeId

@@ -3,8 +3,6 @@
 The invariant checkers verify that no acknowledged write is lost.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Adding and removing roles, and changing their resources while they run. The checkers verify every call's order."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

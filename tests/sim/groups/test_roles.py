@@ -3,8 +3,6 @@
 The invariant checkers also verify every call to the monitor.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

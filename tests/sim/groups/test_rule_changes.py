@@ -1,7 +1,5 @@
 """Creating, changing and removing affinity rules while the cluster runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -4,8 +4,6 @@ Either every VM is placed, or the reply names the rule that prevents it. Cases t
 `tests/scenarios/`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Changing group sets while the cluster runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Descriptions, the notes and services of a VM, networks and the core groups, as the leader decides them."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

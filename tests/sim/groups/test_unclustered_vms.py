@@ -1,7 +1,5 @@
 """VMs without a cluster role: they stay on their host, and start and stop with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Protected networks: a VM moves off a host that has lost its link to the VM's network."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.policy import Policy

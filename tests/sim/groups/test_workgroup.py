@@ -1,7 +1,5 @@
 """Workgroup clusters (hosts without a domain): which migration type they use."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

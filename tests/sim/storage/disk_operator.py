@@ -1,7 +1,5 @@
 """An operator who changes the disks of a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """An initiator outside the simulated cluster."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import LunId, PathName
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
 from san.core import interface as array_io

@@ -1,7 +1,5 @@
 """An array that forgets the reservations of a forced owner."""
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind

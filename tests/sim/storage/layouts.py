@@ -1,7 +1,5 @@
 """Reads and checks the storage layout of a simulated cluster."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS

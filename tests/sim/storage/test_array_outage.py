@@ -3,8 +3,6 @@
 See also `tests/scenarios/storage/array-killed-three-times.toml`.
 """
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import GroupState
 from model.history.facts import FactKind
 from model.scenario.faults import KillProcess, StartProcess

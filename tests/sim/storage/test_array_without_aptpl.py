@@ -3,8 +3,6 @@
 For owners of running VMs, see `tests/scenarios/storage/array-forgets-reservations.toml`.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A disk's way from Available Storage to a shared volume and back."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """The catalogs in ordinary use: deletions, volumes that leave and return, damage, and LUNs that are not blank."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Checkpoints of running VMs, and volumes that fill up, in the simulator. The checkers verify every write."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -3,8 +3,6 @@
 This covers only the simulator's links. Other tests cover how the cores handle a delayed path.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import LunId, NodeId, PathName

@@ -3,8 +3,6 @@
 The LUNs decide what exists. The checkers verify each sector, and that the LUNs alone give every disk and checkpoint.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A foreign initiator reserves VM disks and operators clear them, while nodes die, freeze and lose the array."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

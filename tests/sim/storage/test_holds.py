@@ -1,7 +1,5 @@
 """A program outside the cluster holds a VM's disk. Conflicting operations are refused, or fence that program."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -3,8 +3,6 @@
 The tests check which keys remain registered at the array.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

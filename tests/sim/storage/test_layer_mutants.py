@@ -1,7 +1,5 @@
 """The sector checker detects each mutant of the layers in one fixed history, and for the right reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

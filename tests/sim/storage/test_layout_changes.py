@@ -1,7 +1,5 @@
 """Added and removed VMs and disks, and storage migration, in the simulator. The checkers verify every write."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A drive holds a path: a missing file fails the start, and a replaced file is used."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

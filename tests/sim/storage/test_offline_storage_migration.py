@@ -1,7 +1,5 @@
 """Storage migration of a VM that is off, in the simulator. The checkers compare the copy with the source."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

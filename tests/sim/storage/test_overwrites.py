@@ -1,7 +1,5 @@
 """VMs that overwrite blocks, as real ones do, keep their newest data when a delayed write finally arrives."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """The settings, DVD and UEFI variables of a real VM, as the leader decides them."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

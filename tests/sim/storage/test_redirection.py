@@ -3,8 +3,6 @@
 A redirected node is fenced like any other.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A VM that only a catalog has is registered in place."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

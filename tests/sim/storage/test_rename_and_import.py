@@ -1,7 +1,5 @@
 """Renaming and importing VMs, and disks outside the volumes, in a simulated cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

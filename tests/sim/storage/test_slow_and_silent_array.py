@@ -1,7 +1,5 @@
 """A slow array is waited for, a silent one is noticed, and neither moves a VM (decision 0050)."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.properties import PROFILES

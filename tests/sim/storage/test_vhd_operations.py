@@ -1,7 +1,5 @@
 """What the operations on virtual disks do and refuse, in a simulated cluster with two volumes."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

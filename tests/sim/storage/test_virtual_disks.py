@@ -1,7 +1,5 @@
 """Every feature of the virtual disk layer in the simulator. The checkers verify each sector after each write."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A Cluster Shared Volume as a cluster resource: pauses, the restart policy, and the operator's requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

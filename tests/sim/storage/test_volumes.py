@@ -3,8 +3,6 @@
 Cases that a scenario file can express are in `tests/scenarios/`.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A simulated VM with a second virtual disk."""
 
-from __future__ import annotations
-
 from model import operations as op
 from tests.sim.storage.disk_operator import Operator
 

@@ -1,7 +1,5 @@
 """Simulated labs with shared volumes, and their paths to the array."""
 
-from __future__ import annotations
-
 from model.cluster.vocabulary import LunId, NodeId, VolumeState
 from model.history.facts import Fact, FactKind
 from model.links.table import LinkKind

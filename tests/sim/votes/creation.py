@@ -1,7 +1,5 @@
 """Helpers for the tests that create clusters."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Simulated labs for the tests of quorum settings."""
 
-from __future__ import annotations
-
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.lab import wait

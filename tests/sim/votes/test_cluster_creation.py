@@ -1,7 +1,5 @@
 """Creating a cluster from bare hosts, and removing it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Heartbeat thresholds between nodes in different subnets and sites."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.properties import lease_us

@@ -1,7 +1,5 @@
 """Disk Only quorum: the disk witness has the only vote. The cluster has quorum exactly while a node holds the disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

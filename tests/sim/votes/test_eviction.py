@@ -1,7 +1,5 @@
 """Evicting and adding nodes while the cluster runs. A refused request changes nothing."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import pytest

@@ -1,7 +1,5 @@
 """The file share witness in the simulator: when it is written, how it fails, and when it is retried."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

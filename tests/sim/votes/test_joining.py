@@ -1,7 +1,5 @@
 """A node that can reach a leader joins promptly, even while buses fail, and the checker detects when it does not."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Changing NodeWeight and the use of the witness while the cluster runs. A refused change has no effect."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

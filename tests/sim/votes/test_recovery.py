@@ -1,7 +1,5 @@
 """Hand-built situations from which the cluster must recover without help."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """A two-site cluster with a preferred site: which nodes vote, and which site survives a partition."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

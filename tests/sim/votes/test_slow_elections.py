@@ -1,7 +1,5 @@
 """Elections that take a long time because the network is slow or the witness must be won first."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Changing the timing while the cluster runs (decision 0078). The checkers test the leases at every election."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -3,8 +3,6 @@
 These windows are so short that random faults almost never hit them. See decisions 0011 and 0021.
 """
 
-from __future__ import annotations
-
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind

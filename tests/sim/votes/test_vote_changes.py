@@ -1,7 +1,5 @@
 """Votes while the witness is slow, and node failures in the middle of a vote change."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

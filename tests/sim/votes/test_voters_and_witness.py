@@ -1,7 +1,5 @@
 """Quorum counts voters by store and the witness only while it is usable; with a witness, three votes remain."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

@@ -1,7 +1,5 @@
 """Creating a cluster from hosts that were all wiped, and recovering the virtual disks from the LUNs."""
 
-from __future__ import annotations
-
 import pytest
 
 from model import operations as op

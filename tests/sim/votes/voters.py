@@ -1,7 +1,5 @@
 """Static quorum, and the voters that follow the leader."""
 
-from __future__ import annotations
-
 from sim.checkers.lab import CheckedWorld
 from sim.world.machine import Machine
 from tests.sim.lab import leader

@@ -1,7 +1,5 @@
 """The generated lab file reference."""
 
-from __future__ import annotations
-
 from model.formats.toml_reader import Schema
 from model.lab.schema import LAB_KEYS
 from tools.docs.lab_file_reference import render

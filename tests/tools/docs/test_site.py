@@ -1,7 +1,5 @@
 """The documentation site and its generated pages."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

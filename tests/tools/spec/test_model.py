@@ -3,8 +3,6 @@
 `make nightly` also runs the large searches, in which the protocol passes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Two failures are injected, each into a new lab. The second is also injected on t
 degraded lab. A disagreement is shown with the lab file and the last facts. The defaults take about 20 minutes.
 """
 
-from __future__ import annotations
-
 from model.lab.lab_file import parse
 from tools.bench.harness import BenchRun, entry, option, progress
 

@@ -1,7 +1,5 @@
 """Decides whether the state of a real lab after a failure is one that an assessment predicted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

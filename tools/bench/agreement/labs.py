@@ -1,7 +1,5 @@
 """Generates small random lab files, with memory limits, rules, priorities, witnesses, sites and networks."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Injects assessed failures into a lab of real processes, and compares each result with the predictions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

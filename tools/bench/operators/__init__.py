@@ -9,8 +9,6 @@ Clients write to the operators' VMs throughout, and no acknowledged write may be
 A seed fixes the random choices, but not the timing of the processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """The values that an operator's results allow, worked out from those results alone. Performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

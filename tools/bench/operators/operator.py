@@ -1,7 +1,5 @@
 """One operator: the operations that it draws, their effects, and the values that it reads from the cluster's status."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

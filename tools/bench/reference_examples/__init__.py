@@ -7,8 +7,6 @@ emulated cmdlet. Examples run in an unprivileged container without a network, so
 The run fails unless each example works, or the closing warning names the gap that is recorded for it in suites/.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import time
 from collections import Counter, defaultdict

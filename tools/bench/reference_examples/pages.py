@@ -1,7 +1,5 @@
 """Reads the examples from clones of Microsoft's documentation. Nothing that is read here is stored."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each file in suites/ runs in its own lab. It has a table for each cmdlet, with a
 The keys of `ExamplePlan` may be at any of the three levels. Names and code add up; otherwise the innermost key applies.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A new lab with one PowerShell on its first node, in an unprivileged container without a network."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Runs one example, and decides what its result means."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from enum import StrEnum

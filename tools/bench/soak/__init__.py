@@ -6,8 +6,6 @@ then nodes are killed and frozen in turn until the time is over. File descriptor
 level off. Linux only.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 from dataclasses import asdict

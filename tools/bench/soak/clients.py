@@ -1,7 +1,5 @@
 """The clients of the soak test: wrk, curl, and sockets that half-close, reset or stay silent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Runs the soak test: rounds of load on a private lab, first without faults, then while nodes flap."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

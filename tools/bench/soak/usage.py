@@ -1,7 +1,5 @@
 """Measures the file descriptors, memory and logs of a lab's processes, and checks that they level off."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -9,8 +9,6 @@ first runs on a swarm of one engine.
 lab is healthy. `load` is this machine's load average over the last minute.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import enum

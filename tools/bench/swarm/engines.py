@@ -10,8 +10,6 @@ The namespaces have no names, so they end with their processes, and those end wi
 only the temporary folder and empty control groups.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

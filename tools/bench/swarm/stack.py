@@ -1,7 +1,5 @@
 """Deploys compose/stack.yaml to a swarm, with the commands of docs/how-to/several-machines.md."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The differences that a script meets when it acts: the action has another effect than on Windows, or is refused."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping

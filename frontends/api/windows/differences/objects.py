@@ -4,8 +4,6 @@ A script that lists objects may never read the property that differs. So the API
 `differs`, and the session reports the difference when the script reads that property.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

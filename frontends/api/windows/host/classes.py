@@ -1,7 +1,5 @@
 """The CIM classes and the collections of a host's operating system."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, TypeAlias
 

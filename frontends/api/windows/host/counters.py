@@ -1,7 +1,5 @@
 """A host's performance counters. Those that the lab's state determines are computed, and the lab file adds others."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping

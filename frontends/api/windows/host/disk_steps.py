@@ -3,8 +3,6 @@
 Source of the refusals: the return values of the methods of MSFT_Disk, in the Storage Management API reference.
 """
 
-from __future__ import annotations
-
 from string import ascii_uppercase
 from typing import Annotated, Final, Literal
 

@@ -3,8 +3,6 @@
 All have the format of the lab file's `[windows]` table, and a later entry overrides an earlier one.
 """
 
-from __future__ import annotations
-
 import functools
 import time
 import tomllib

@@ -1,7 +1,5 @@
 """A host's event logs: the cluster's events, those of the host's starts and stops, and the entries of `[windows]`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """A host's network adapters, addresses and shares."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from frontends.api.windows import file_servers

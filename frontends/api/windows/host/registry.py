@@ -3,8 +3,6 @@
 A key that is `complete` has no other subkeys or values. Below any other key, what is missing is not emulated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """A host's services, features and updates."""
 
-from __future__ import annotations
-
 import fnmatch
 from typing import Final
 

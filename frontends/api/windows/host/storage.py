@@ -1,7 +1,5 @@
 """A host's disks, partitions and volumes: its own disks, and the LUNs that it sees."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from frontends.api.windows.cluster import PARTITION_OFFSET, partition

@@ -1,7 +1,5 @@
 """The CIM instances that describe a host's hardware and operating system. `built_in.toml` adds the constants."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

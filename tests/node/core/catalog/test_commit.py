@@ -1,7 +1,5 @@
 """Two writers of one catalog, in every order of their commands. Stopping after any command is a crash."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from model.storage.catalog import Catalog

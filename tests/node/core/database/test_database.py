@@ -1,7 +1,5 @@
 """The cluster database: command preconditions, serialization and determinism."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

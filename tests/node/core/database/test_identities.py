@@ -1,7 +1,5 @@
 """The ids and folders that the cluster database gives to VMs, volumes and disks."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster import identity

@@ -1,7 +1,5 @@
 """How the cluster database follows the orders and reports about virtual disks."""
 
-from __future__ import annotations
-
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk, make_volumes, on_volume
 from model.cluster.vocabulary import FencingToken, Incarnation, LunId, NodeId, ResourceState
 from model.storage.checkpoints import Checkpoint, CheckpointTree

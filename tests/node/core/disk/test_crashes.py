@@ -1,7 +1,5 @@
 """Random requests and tasks on two disks, with reordered, delayed and torn commands, and a crash at any point."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 from random import Random

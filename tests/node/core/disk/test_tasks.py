@@ -1,7 +1,5 @@
 """Checkpoints, merges, moves, attachments and saved state on one instance, and what each request costs."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId

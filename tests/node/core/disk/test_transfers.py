@@ -1,7 +1,5 @@
 """A real VM's reads and writes: their bounds, their retries, and the reset that must precede a repeated write."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR

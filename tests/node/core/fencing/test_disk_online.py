@@ -1,7 +1,5 @@
 """Bringing a disk online on the real array core: holders, stale and foreign keys, lost replies, crashes and races."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Registrations and extent claims on a Cluster Shared Volume, tested against the real array core."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

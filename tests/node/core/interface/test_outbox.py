@@ -1,7 +1,5 @@
 """The outbox merges all changes to saved state from one event into a single Save, which comes first."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The procedure runner: delivery of results, retries, delays and cancellation."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import Instant, LunId, NodeId, PathName

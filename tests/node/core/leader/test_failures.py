@@ -1,7 +1,5 @@
 """The failure policy of groups: restarts, failovers and RetryPeriodOnFailure."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import Role, VirtualDisk

@@ -1,7 +1,5 @@
 """Failure detection at one node: routes, missed heartbeats, connection loss, incarnations and echoes."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.networks import NetworkOrder

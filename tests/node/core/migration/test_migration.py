@@ -1,7 +1,5 @@
 """Live migration: the handover in the database, the queue of migrations, and pausing and resuming the guest."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk

@@ -3,8 +3,6 @@
 The tests run the real `ResourceControl` inside `Workloads`, and act as the monitor.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Enumerates every placement that the rules allow."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import product
 

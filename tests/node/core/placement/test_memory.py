@@ -1,7 +1,5 @@
 """Placement by memory: admission, preemption and load balancing."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

@@ -1,7 +1,5 @@
 """The rules that choose a group's owner."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

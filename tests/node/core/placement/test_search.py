@@ -1,7 +1,5 @@
 """The joint placement search, compared with a brute-force search of all placements."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Disk witness arbitration against the real array core, including lost responses and crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,9 +1,5 @@
 """Arbitration for a file share or cloud witness: ownership, votes and the tag."""
 
-from __future__ import annotations
-
-from typing import Generic, TypeVar
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -39,7 +35,6 @@ from node.core.quorum.witness import ArbitrationResult
 DELAY_US = 6_000_000
 ONE, TWO, THREE = (LockOwner(NodeId(n), Incarnation(1)) for n in (1, 2, 3))
 OWNED = TagRecord(ONE, FREE, 3, NodeId(1), 3, 20, DELAY_US)
-T = TypeVar("T")
 
 
 class Share:
@@ -63,7 +58,7 @@ class Share:
         return record
 
 
-class ProcedureRun(Generic[T]):
+class ProcedureRun[T]:
     """A procedure that runs until its next Wait or its end."""
 
     def __init__(self, share: Share, steps: ShareSteps[T]) -> None:

@@ -1,7 +1,5 @@
 """Forced and prevented quorum in one node core: force epochs, yielding, and discarding a diverged log."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The leader's lease and the quorum deadline in one node core."""
 
-from __future__ import annotations
-
 from model.cluster.properties import lease_us
 from model.cluster.vocabulary import Incarnation, ServiceState, StoreId
 from model.history.facts import FactKind

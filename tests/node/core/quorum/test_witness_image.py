@@ -1,7 +1,5 @@
 """The disk witness format under torn writes, corruption and stale records, accessed through the real array core."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

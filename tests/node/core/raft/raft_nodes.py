@@ -1,7 +1,5 @@
 """Raft nodes that exchange their messages in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from model.cluster.properties import Timing, defaults

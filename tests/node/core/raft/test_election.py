@@ -1,7 +1,5 @@
 """Election rules in one node core. Section numbers refer to the Raft paper or to Ongaro's dissertation."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import NO_NODE, StoreId

@@ -1,7 +1,5 @@
 """The Raft log, compared with a plain list and with its saved state."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

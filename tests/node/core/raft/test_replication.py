@@ -1,7 +1,5 @@
 """Log replication between a real leader and follower. Section numbers refer to the Raft paper."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Clear-ClusterDiskReservation on the real array core: which keys are removed, and that the disk stays reserved."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Damage stored on a VM's disk: it follows the disk to each owner, until the disk is restored from a backup."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, VmHealth

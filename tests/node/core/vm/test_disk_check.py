@@ -1,7 +1,5 @@
 """The client check passes only if the guest can use its disk, and never changes the VM."""
 
-from __future__ import annotations
-
 from model.status.served import CHECK_TIMEOUT_US
 from model.storage.scsi import Read, Result, Status
 from node.core.disk.interface import Frozen, PathAllowed

@@ -1,7 +1,5 @@
 """A guest that loses its disk becomes Paused-Critical, and later resumes or is powered off."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.storage.scsi import Result, Status

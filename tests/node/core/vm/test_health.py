@@ -1,7 +1,5 @@
 """Faults inside a VM: their effect on clients and on the health that the host sees."""
 
-from __future__ import annotations
-
 from model.cluster.policy import JOURNAL_SERVICE
 from model.cluster.vocabulary import VmHealth
 from node.core.vm.health import MAX_FAILED, MAX_STALLED, InjectedFaults

@@ -1,7 +1,5 @@
 """Saving a VM to its disk: when a saved state is valid, and that it is used at most once."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.definition import Role, VirtualDisk

@@ -1,7 +1,5 @@
 """The guest core: booting from disk, acknowledging durable writes, and stopping when fenced."""
 
-from __future__ import annotations
-
 import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES

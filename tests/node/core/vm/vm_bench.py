@@ -3,8 +3,6 @@
 The array has no reservations. A test can delay or replace its replies.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Plants the defect that PLANTED_DEFECT names in every process of a lab. Put this folder on PYTHONPATH."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from unittest.mock import patch
