@@ -46,7 +46,7 @@ def test_public_callables_document_arguments_result_errors_and_example() -> None
     for name, function in PUBLIC.items():
         signature, found = inspect.signature(function), sections(function)
         assert set(entries(function, "Args")) == signature.parameters.keys() - SUPPLIED, name
-        assert bool(found.keys() & {"Returns", "Yields"}) == (signature.return_annotation != "None"), name
+        assert bool(found.keys() & {"Returns", "Yields"}) == (signature.return_annotation is not None), name
         assert entries(function, "Raises") or name == "close", name
         assert function.__name__ in found.get("Example", "") or name == "control", name
 
