@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import structlog
-from hypothesis import is_hypothesis_test, settings
+from hypothesis import find, is_hypothesis_test, settings, strategies
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
@@ -66,6 +66,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("reverse"):
         items.reverse()
     items.sort(key=scheduling.start_order)
+    # Hypothesis registers its generator at its first run. After the freeze, it would see no reference to it, and warn.
+    find(strategies.none(), lambda _: True, settings=settings(database=None))
     gc.freeze()  # modules and tests live until the end, so the collector can skip them
 
 

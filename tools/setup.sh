@@ -64,7 +64,7 @@ if ! usable; then
     requested=${PYTHON:-python3}
     found="is not installed"
     if command -v "$requested" >/dev/null; then found="is $("$requested" --version 2>&1 | head -n 1 || true)"; fi
-    fail "hvcluster needs Python $version or newer; '$requested' $found" \
+    fail "hvcluster needs a newer Python: $version, but '$requested' $found" \
       "install it from python.org, or with your package manager, uv or pyenv" \
       "or name another interpreter: PYTHON=/path/to/python$version make ..."
   fi

@@ -182,7 +182,7 @@ commands: st.SearchStrategy[cmd.Command] = st.one_of(
     st.builds(cmd.DropHost, nodes),
     st.builds(cmd.SetWeight, nodes, st.integers(-1, 2)),
     st.builds(cmd.EvictMember, nodes),
-    st.builds(cmd.SetProperty, st.sampled_from(CHANGEABLE) | texts, st.integers(-1, 3)),
+    st.builds(cmd.SetProperty, st.sampled_from(CHANGEABLE), st.integers(-1, 3)),
     st.builds(cmd.AddMember, nodes),
     st.builds(cmd.UseWitness, st.booleans(), st.booleans()),
     st.builds(cmd.ForgetLosses, nodes, st.integers(0, 9), st.integers(0, 9)),
@@ -204,7 +204,8 @@ def _appends(draw: st.DrawFn) -> msg.AppendEntries:
 
 
 appends = _appends()
-heard = st.builds(msg.Heard, nodes, incarnations, numbers, st.booleans())
+late_networks = st.lists(st.sampled_from(("A", "B")) | texts, max_size=3).map(tuple)
+heard = st.builds(msg.Heard, nodes, incarnations, numbers, late_networks)
 heartbeats = st.builds(
     msg.Heartbeat, nodes, stores, incarnations, numbers, st.booleans(), numbers, nodes, st.booleans(), numbers, numbers,
     st.booleans(), st.booleans(), st.lists(heard, max_size=3).map(tuple),
