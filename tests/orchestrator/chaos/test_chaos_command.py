@@ -505,7 +505,8 @@ def test_replay_stops_a_lab_that_its_workload_has_started_again(lab: Lab) -> Non
 def test_closing_the_terminal_repairs_the_fault_and_saves_the_schedule(lab: Lab) -> None:
     before = lab.ok("get", "cluster", "--json")
     terminal, device = os.openpty()
-    command = ["setsid", "--ctty", "--wait", str(PROGRAM), "chaos", "--kind=freeze", "--hold=600", "--seed=2"]
+    in_terminal = ["setsid", "--ctty", "--wait", "env", "--default-signal=HUP"]  # the tests may run under nohup
+    command = [*in_terminal, str(PROGRAM), "chaos", "--kind=freeze", "--hold=600", "--seed=2"]
     streams: dict[str, Any] = {"stdin": device, "stdout": device, "stderr": device}
     with subprocess.Popen(command, cwd=lab.hvc.folder, env=lab.hvc.environment, **streams) as process:
         os.close(device)
