@@ -205,8 +205,7 @@ class _VoterCard:
     def show(self, state: str, votes: bool, reachable: bool) -> None:
         """Update the card."""
         vote = "1 vote" if votes else "no vote"
-        self._button.set_content(f"<b>{escape(self._name)}</b><span>{state} · {vote}</span>")
-        self._button.props["aria-label"] = f"{self._name}: {state}, {vote}"
+        self._button.set_content(f"<b>{escape(self._name)}</b> <span>{state} · {vote}</span>")
         self.element.classes(replace=f"seat {'votes' if votes else ''} {'' if reachable else 'gone'}")
 
 

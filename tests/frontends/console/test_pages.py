@@ -39,9 +39,9 @@ def test_timeline_jumps_to_explanation_steps_and_back_to_now(console: Console, p
 def test_quorum_calculator_keeps_its_state_in_the_url(console: Console, page: Page) -> None:
     page.goto(f"{console.address}quorum?at=4-none-ws2008r2")
     expect(page.get_by_text("4 of 4 votes available, 3 needed")).to_be_visible()
-    page.get_by_role("button", name="Node 1: up, leader").click()
+    page.get_by_role("button", name="Node 1 up, leader").click()
     expect(page.get_by_role("heading", name=re.compile("The cluster runs: 3 of 4"))).to_be_visible()
-    page.get_by_role("button", name="Node 2: up").click()
+    page.get_by_role("button", name="Node 2 up").click()
     expect(page.get_by_role("heading", name=re.compile("The cluster is stopped: 2 of 4"))).to_be_visible(
         timeout=SOON_MS
     )
