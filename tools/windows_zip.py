@@ -40,11 +40,11 @@ _BINARIES: Final = (
     "python.exe", "python3*.dll", "vcruntime140.dll", "vcruntime140_1.dll", "Library/bin/zlib*.dll",
     "Library/bin/ffi-*.dll", "Library/bin/libexpat.dll", "DLLs/_asyncio.pyd", "DLLs/_ctypes.pyd",
     "DLLs/_elementtree.pyd", "DLLs/_multiprocessing.pyd", "DLLs/_overlapped.pyd", "DLLs/_queue.pyd", "DLLs/_socket.pyd",
-    "DLLs/pyexpat.pyd", "DLLs/select.pyd", "DLLs/unicodedata.pyd",
+    "DLLs/pyexpat.pyd", "DLLs/select.pyd", "DLLs/unicodedata.pyd", "DLLs/_sqlite3.pyd", "Library/bin/sqlite3.dll",
 )  # fmt: skip
 """The files of CPython's native code that the commands need. Without OpenSSL, `hashlib` uses its built-in code."""
 _BINARY_PACKAGES: Final = ("python", "vc14_runtime", "libzlib", "libffi", "libexpat")
-"""The conda packages that these files come from."""
+"""The conda packages that these files come from, except SQLite, which is in the public domain."""
 _UNUSED_STANDARD_MODULES: Final = (
     "__pycache__", "distutils", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "site-packages", "test", "tkinter",
     "turtledemo", "unittest", "venv",

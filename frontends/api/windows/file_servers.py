@@ -190,7 +190,8 @@ async def list_tree(lab: LiveLab, role: str, folder: str) -> list[Object]:
     for response in ElementTree.fromstring(reply.body).iter(f"{_DAV}response"):
         path = unquote(response.findtext(f"{_DAV}href")).rstrip("/")[len(folder) :]
         modified = parsedate_to_datetime(response.findtext(f".//{_DAV}getlastmodified"))
-        version = response.findtext(f".//{_DAV}getetag")
+        tag = response.findtext(f".//{_DAV}getetag")
+        version = None if tag is None else tag.strip('"')
         if path:
             found.append({"path": path, "version": version, "modified": int(modified.timestamp())})
     return sorted(found, key=lambda entry: entry["path"])
