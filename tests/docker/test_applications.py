@@ -37,12 +37,12 @@ class Program:
 
 _FOLDER = Path(__file__).parent / "applications"
 PROGRAMS = {
-    "redis": Program(_FOLDER / "redis", ("redis==5.2.1",)),
+    "redis": Program(_FOLDER / "redis", ("redis==8.2.1",)),
     "nats": Program(engine.ROOT / "examples" / "nats", cure=("nats.conf", "# sync_interval", "sync_interval")),
-    "postgres": Program(_FOLDER / "postgres", ("psycopg[binary]==3.2.3",), ("Dockerfile", "fsync=off", "fsync=on")),
+    "postgres": Program(_FOLDER / "postgres", ("psycopg[binary]==3.3.11",), ("Dockerfile", "fsync=off", "fsync=on")),
     "patroni": Program(
         _FOLDER / "patroni",
-        ("psycopg[binary]==3.2.3",),
+        ("psycopg[binary]==3.3.11",),
         ("patroni.yml", "synchronous_mode: false", "synchronous_mode: true"),
     ),
 }
