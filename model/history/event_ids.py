@@ -153,8 +153,8 @@ _ROWS: Final = (
     WindowsEvent(21502, Level.ERROR, "an operation on a clustered VM failed", provider=HYPER_V_PROVIDER),
 )
 EVENTS: Final[dict[int, WindowsEvent]] = {row.id: row for row in _ROWS}
-assert len(EVENTS) == len(_ROWS), "duplicate event id"
 """The Windows Server events that are relevant to a cluster of VMs, by id."""
+assert len(EVENTS) == len(_ROWS), "duplicate event id"
 
 _WITHOUT_EVENT: Final[dict[FactKind, Level]] = {
     FactKind.NODE_UNREACHABLE: Level.WARNING,

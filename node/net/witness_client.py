@@ -37,7 +37,6 @@ from runtime.witness.witness_file import shared_name
 
 from .link_faults import Direction, LinkFaults, cross
 
-"""The name of the only witness link."""
 CONTAINER: Final = "msft-cloud-witness"
 _CHANGED: Final = (404, 409, 412)
 """HTTP statuses with which blob services report a failed precondition."""
@@ -227,9 +226,11 @@ class DirectoryBackend:
         while self._pending is not None and not self._pending.done():
             if not (await asyncio.wait((self._pending,), timeout=end - loop.time()))[0]:
                 return NO_REPLY
-        self._pending = loop.run_in_executor(None, self._blocking, request, end - loop.time())
-        done, _ = await asyncio.wait((self._pending,), timeout=end - loop.time())
-        return self._pending.result() if done else NO_REPLY
+        # The next request can replace `_pending` before this one wakes up.
+        reply = loop.run_in_executor(None, self._blocking, request, end - loop.time())
+        self._pending = reply
+        done, _ = await asyncio.wait((reply,), timeout=end - loop.time())
+        return reply.result() if done else NO_REPLY
 
     def _blocking(self, request: ShareRequest, deadline_s: float) -> ShareReply:
         try:

@@ -3,7 +3,8 @@
 import asyncio
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import asynccontextmanager
 from pathlib import Path
 from signal import SIGKILL
@@ -214,6 +215,27 @@ async def test_mounted_share_is_a_lock_for_all_its_users(tmp_path: Path) -> None
             ShareOutcome.CHANGED, b"next", second.version
         )
     assert (tmp_path / "c1" / FILE).read_bytes().endswith(b"next")
+
+
+class PromptExecutor(ThreadPoolExecutor):
+    """Finishes each job before `submit` returns, as when a busy machine runs the worker thread first."""
+
+    def submit[**P, T](self, job: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        future = super().submit(job, *args, **kwargs)
+        wait((future,), timeout=DEADLINE_S)
+        return future
+
+
+async def test_simultaneous_writes_to_a_fast_share_each_get_their_own_reply(tmp_path: Path) -> None:
+    """The second write starts after the first has finished, but before its caller has read the reply."""
+    asyncio.get_running_loop().set_default_executor(PromptExecutor())
+    witness_file.prepare(tmp_path, "c1")
+    async with mounted(tmp_path) as share:
+        stale, current = await asyncio.gather(
+            exchange(share, WriteFile(b"stale", "7")), exchange(share, WriteFile(b"current", ""))
+        )
+    assert stale.outcome is ShareOutcome.CHANGED
+    assert current.outcome is ShareOutcome.DONE
 
 
 @pytest.mark.conforms("usb-witness")
