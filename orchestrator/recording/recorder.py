@@ -40,6 +40,7 @@ from runs.verdict.judge import RunVerdict, judge
 from .array_evidence import ArrayEvidence
 from .cluster_evidence import ClusterEvidence
 from .group_clients import GroupClients
+from .host_logs import HostLogs
 
 MIN_INTERVAL_S: Final = 0.1
 MAX_REQUESTS_PER_S: Final = 50
@@ -68,6 +69,8 @@ class RunRecorder(Recorder):
         driver = observers[rec.HOSTS].driver
         self.shares_machine = isinstance(driver.hosts or driver, Local)
         self._observers = observers
+        drivers = [observer.driver for observer in observers]
+        self._host_logs = [HostLogs(local.directory) for local in drivers if isinstance(local, Local)]
         self._tasks: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> RunRecorder:
@@ -177,6 +180,9 @@ class RunRecorder(Recorder):
             if self.probe.room(vm.client) - starts <= RESERVE:
                 found.append(vm.client)
         return found
+
+    def found_port_in_use(self, host: str) -> bool:
+        return any(logs.shows_port_in_use(host) for logs in self._host_logs)
 
     def _followed_vms(self) -> list[FollowedGroup]:
         return [group for group in self.clusters[rec.HOSTS].clients.groups.values() if not group.role.resources]

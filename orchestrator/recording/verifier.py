@@ -15,7 +15,7 @@ from model.values import replace
 from orchestrator.waiting import waiting_for
 from runs.recording.recorder import StopRequest
 from runs.verdict.gaps import Gap
-from runs.verdict.programs import STAGE_VARIABLE, describe_placement
+from runs.verdict.programs import STAGE_VARIABLE, describe_collision, describe_placement
 from runs.verdict.records import ClientKind, CommandEnded, CommandEnding
 
 from .commands import POLL_S, UserCommand
@@ -70,7 +70,9 @@ class Verifier:
     async def at_end(self) -> None:
         """Run the command for the last time."""
         if self._command:
-            self._recorder.history.add(await self._run("final", None))
+            ended = await self._run("final", None)
+            doubt = "" if ended.has_succeeded else self._collision(ended.hosts)
+            self._recorder.history.add(replace(ended, doubt=doubt))
 
     async def _run_interim(self, stop: StopRequest | None, since_s: float) -> CommandEnded | None:
         """Return a result, or None if no program has started since that time, or the result would show nothing."""
@@ -114,14 +116,18 @@ class Verifier:
                 hosts[program.group] = host
         return hosts
 
+    def _collision(self, hosts: Mapping[str, str]) -> str:
+        """Return how a role may be blocked by its own instance on an earlier host, or ""."""
+        now_s = self._recorder.clock.now_s()
+        for client, host in hosts.items():
+            if earlier := self._recorder.programs.colliding_hosts(client, host, now_s):
+                return describe_collision(client, earlier)
+        return ""
+
     def _doubt(self, hosts: Mapping[str, str], period: Gap) -> str:
         """Return what may have made the command fail in this period, other than the programs, or ""."""
-        recorder = self._recorder
-        if recorder.shares_machine:
-            for client in hosts:
-                cluster = self._timeline.cluster_of(client)
-                if cluster is not None and (frozen := cluster.frozen_owners(client)):
-                    return f"the frozen {listed(sorted(frozen))} kept the ports and locks of {client} on this machine"
+        if collision := self._collision(hosts):
+            return collision
         down = []
         for client, stats in self._timeline.clients.items():
             is_other = client not in hosts and stats.kind is not ClientKind.GUEST_NODE

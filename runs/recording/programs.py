@@ -5,12 +5,14 @@ the program has passed a health check some time later.
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.formats.counts import count
 from model.status.view import RunView
+from runs.verdict.gaps import Gap
 from runs.verdict.history import RunHistory
 from runs.verdict.records import ClusterObserved, CollisionSuspected, FactLogged, ProgramWasDown
 from runs.verdict.timeline import RunTimeline
@@ -21,10 +23,9 @@ MIN_TRIAL_S: Final = 10.0
 MAX_TRIAL_S: Final = 120.0
 MAX_WAIT_S: Final = 900.0
 """How long to wait for that check. It is more than the default DeadlockTimeout and IsAlivePollInterval together."""
-SHARED_PORTS: Final = (
-    "the hosts of a local lab share ports, so a server without SO_REUSEADDR can fail for a minute on its next host; "
-    "the lab's logs/HOST.log has the program's output, and in containers each host has its own ports"
-)
+PORT_LINGERS_S: Final = 120.0
+"""How long the closed connections of a server can keep its port: Linux has 60 s each for FIN-WAIT-2 and TIME-WAIT."""
+LOCAL_OUTPUT: Final = "the lab's logs/HOST.log has the output of a role's program"
 
 
 @dataclass(slots=True, eq=False)
@@ -95,13 +96,22 @@ class ProgramRecord:
 class ProgramRecords:
     """The records of the roles' resources, from the facts of their hosts. Adds what they show to the history.
 
-    A record stays with its group's client through a rename. `shares_machine` is that of the `Recorder`.
+    A record stays with its group's client through a rename. `shares_machine` and `found_port_in_use` are those of the
+    `Recorder`.
     """
 
-    def __init__(self, history: RunHistory, timeline: RunTimeline, *, shares_machine: bool) -> None:
+    def __init__(
+        self,
+        history: RunHistory,
+        timeline: RunTimeline,
+        *,
+        shares_machine: bool,
+        found_port_in_use: Callable[[str], bool],
+    ) -> None:
         self._history = history
         self._timeline = timeline
         self._shares_machine = shares_machine
+        self._found_port_in_use = found_port_in_use
         self._records: dict[tuple[str, str], ProgramRecord] = {}
 
     def of(self, client: str, resource: str) -> ProgramRecord:
@@ -132,11 +142,25 @@ class ProgramRecords:
             checked_s = logged.at_s - cluster.check_interval_s(resource)
             program.leave(logged.at_s, self._last_sign_of_life_s(program, checked_s))
             program.fail(logged.at_s)
-            if self._shares_machine and resource.can_collide:
-                for host in self._timeline.clusters[cluster.number].frozen_owners(group.client):
+            if resource.can_collide:
+                for host in self.colliding_hosts(group.client, logged.node, logged.at_s):
                     self._history.add(CollisionSuspected(group.client, host, at_s=logged.at_s))
         elif state is not ResourceState.ONLINE_PENDING or has_other_instance:  # a lost host logs nothing
             program.leave(logged.at_s)
+
+    def colliding_hosts(self, client: str, host: str, at_s: float) -> list[str]:
+        """Return the earlier hosts of a role whose instances may keep a port or lock from the one on `host`."""
+        cluster = self._timeline.cluster_of(client)
+        if not self._shares_machine or cluster is None:
+            return []
+        if frozen := cluster.frozen_owners(client):
+            return frozen
+        # A server without SO_REUSEADDR cannot bind a port on which its last instance has just closed connections.
+        recent = cluster.conditions_during(client, Gap(at_s - PORT_LINGERS_S, at_s))
+        earlier = [condition.host for condition in recent if condition.host not in ("", host)]
+        if earlier and self._found_port_in_use(host):
+            return earlier[-1:]
+        return []
 
     def observe(self, cluster: RecordedCluster, seen: ClusterObserved) -> None:
         """Note in which instance of its role each resource is first seen, so that a failover is no first start."""

@@ -33,7 +33,7 @@ from .cluster import RecordedCluster
 from .conditions import quorum_flaws
 from .groups import ClientChoice, FollowedGroup
 from .limits import REQUEST_S
-from .programs import MAX_WAIT_S, SHARED_PORTS, ProgramRecord, ProgramRecords
+from .programs import LOCAL_OUTPUT, MAX_WAIT_S, ProgramRecord, ProgramRecords
 from .visible_faults import VisibleFault, broken_vm, is_watched
 
 POLL_S: Final = 0.5
@@ -137,6 +137,10 @@ class Recorder(ABC):
         """Return the built-in VMs whose disks a few more starts would fill, if those disks outlast the run."""
         return []
 
+    def found_port_in_use(self, host: str) -> bool:
+        """Return True if a program on a host that `shares_machine` has said that its port is in use."""
+        return False
+
     def _waiting_for(self, goal: str) -> contextlib.AbstractContextManager[ShownWait]:
         """Tell the user about a wait that takes real time."""
         return contextlib.nullcontext(_UnseenWait())
@@ -147,7 +151,9 @@ class Recorder(ABC):
     # The start
 
     def _record_start(self, clusters: Sequence[ClusterView], unix_time: float) -> None:
-        self._programs = ProgramRecords(self.history, self.timeline, shares_machine=self.shares_machine)
+        self.programs = ProgramRecords(
+            self.history, self.timeline, shares_machine=self.shares_machine, found_port_in_use=self.found_port_in_use
+        )
         self.history.listeners += [self.timeline.feed, self._follow_groups]
         flaws: list[str] = []
         for cluster in clusters:
@@ -297,9 +303,9 @@ class Recorder(ABC):
     def _follow_groups(self, record: rec.HistoryRecord) -> None:
         match record:
             case rec.ClusterObserved():
-                self._programs.observe(self.clusters[record.cluster], record)
+                self.programs.observe(self.clusters[record.cluster], record)
             case rec.FactLogged() if record.fact.kind == "RESOURCE_CHANGED":
-                self._programs.feed(self.clusters[record.cluster], record)
+                self.programs.feed(self.clusters[record.cluster], record)
             case rec.FactLogged() if record.fact.kind == "VM_ONLINE" and record.at_s > self.timeline.begin_s:
                 self.clusters[record.cluster].clients.have_started.add(record.fact.about["group"])
             case _:
@@ -412,7 +418,7 @@ class Recorder(ABC):
                     problems = tuple(program.describe_failures() for program in failing)
                     self.say(f"  {summarize(problems)}")
                     if self.shares_machine:
-                        self.note(SHARED_PORTS)
+                        self.note(LOCAL_OUTPUT)
                     await self.explain(failing[0].group)  # now, because a repair may remove the cause
                     self.history.add(rec.ProgramsChecked((), problems, failing[0].group, at_s=now_s))
                     return False
@@ -439,7 +445,7 @@ class Recorder(ABC):
                 stopped = group.stopped_applications(cluster.view_of(group.role.name))
                 for resource in group.role.resources:
                     if resource.runs_program and group.client in expected and resource.name not in stopped:
-                        program = self._programs.of(group.client, resource.name)
+                        program = self.programs.of(group.client, resource.name)
                         programs[program] = cluster.run_of(group.role.name)
         return programs
 
@@ -482,7 +488,7 @@ class Recorder(ABC):
             await self._read_back([client for client in self.timeline.clients if client not in gone])
             await self.catch_up()
         for cluster in self.clusters:
-            self._programs.finish(cluster)
+            self.programs.finish(cluster)
         for unmeasured in filter(None, self._unmeasured()):
             self.note(f"{listed(unmeasured)}: not running, so not checked")
         self._note_changed_groups()

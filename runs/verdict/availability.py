@@ -22,6 +22,7 @@ from .application_timeline import APPLICATION
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import NOTICE_S, Gap
+from .programs import describe_collision
 from .records import HOSTS, ClientKind
 from .timeline import NO_FAULT, OWN_NETWORK, RunTimeline, address_phrase
 
@@ -97,7 +98,7 @@ def unless_collided(timeline: RunTimeline, check: CheckResult) -> CheckResult:
         return check
     for collision in timeline.collisions:
         if check.client in ("", collision.client) and collision.at_s <= check.period.end_s + NOTICE_S:
-            cause = f"the frozen {collision.host} kept the ports and locks of {collision.client} on this machine"
+            cause = describe_collision(collision.client, [collision.host])
             remedy = "run the lab in containers (`hvc up --compose`), where each host has its own"
             return replace(check, outcome=INCONCLUSIVE, text=f"{check.text}, but {cause}", remedy=remedy)
     return check

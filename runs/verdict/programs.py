@@ -1,6 +1,6 @@
 """Checks the user's programs in roles: that they keep running, and that the verify command has used them."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from model.formats.wording import listed
@@ -103,6 +103,11 @@ def downtime_remark(timeline: RunTimeline) -> str:
 def describe_placement(hosts: Mapping[str, str]) -> str:
     """Return a phrase such as "Shop on HV-2"."""
     return listed([f"{client} on {host}" for client, host in hosts.items()])
+
+
+def describe_collision(client: str, earlier_hosts: Sequence[str]) -> str:
+    """Return a clause about a role whose instances on several hosts share one machine."""
+    return f"{client} may have needed a port or lock that it had on {listed(sorted(earlier_hosts))}, on this machine"
 
 
 def describe_circumstances(timeline: RunTimeline, ended: CommandEnded) -> str:

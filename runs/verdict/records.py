@@ -78,7 +78,7 @@ class CommandEnded(_Record):
         output: Its last line.
         is_interim: The verify command ran before the end of the run, because a role's program had restarted.
         hosts: The host of each role with a program, by its client, while the verify command ran.
-        doubt: What else may have made an interim run fail, as a clause.
+        doubt: What else may have made the verify command fail, as a clause.
     """
 
     option: str
@@ -420,7 +420,10 @@ class ProgramWasDown(_Record):
 
 
 class CollisionSuspected(_Record):
-    """A resource of a client's role has failed while its instance on the frozen `host` was on the same machine."""
+    """A resource of a client's role has failed while its instance on `host` kept a port or lock on the same machine.
+
+    Either that host is frozen, or the instance has just ended, and its closed connections still have the port.
+    """
 
     client: str
     host: str

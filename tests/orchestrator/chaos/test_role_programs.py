@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from runs.chaos.attacker import NOT_FROZEN
 from runs.verdict.availability import DOWNTIME, FAILS_OVER
 from runs.verdict.conduct import TESTED, VERIFY
 from runs.verdict.programs import PROGRAMS_LAST, PROGRAMS_WORK
+from runtime.process import ports
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 
@@ -103,6 +105,16 @@ while :; do [ ! -e request ] || ! grep -qa {home} /proc/$node/cmdline || mv requ
 FAILING_BACK = LAB.replace('owner = "HV-3"', 'owner = "HV-3"\npreferred_owners = ["HV-3"]\nauto_failback = true')
 # Like a port, the lock stays with a frozen process, and ends with a killed one.
 EXCLUSIVE_PROGRAM = "exec 9>lock; flock --nonblock 9 && exec sleep 3600"
+# It closes each connection first, which leaves its port in TIME-WAIT.
+SERVER_WITHOUT_REUSE = """
+import socket
+listener = socket.socket()
+listener.bind(("127.0.0.1", {port}))
+listener.listen()
+while True:
+    with listener.accept()[0] as connection:
+        connection.sendall(b"ok")
+"""
 VERIFY_LOCKED = "--verify=! flock --nonblock lock true"
 AFTER_ITS_CRASH = "(after kill HV-3)"
 SHORT_RUN = ("--minutes=0.001", "--seed=2")
@@ -261,7 +273,20 @@ def test_program_that_its_frozen_instance_blocks_makes_the_run_inconclusive(tmp_
     (tmp_path / "app.sh").write_text(EXCLUSIVE_PROGRAM)
     status, verdict = attack(tmp_path, APPLICATION, "--kind=freeze", "--target=HV-3", "--max-recovery=20", *SHORT_RUN)
     assert status == Exit.INCONCLUSIVE
-    assert any("the frozen HV-3 kept" in text for text in checks_with("inconclusive", verdict).values())
+    assert any("that it had on HV-3" in text for text in checks_with("inconclusive", verdict).values())
+
+
+def test_server_whose_port_lingers_on_this_machine_makes_the_run_inconclusive(tmp_path: Path) -> None:
+    (port,) = ports.free(1)
+    (tmp_path / "server.py").write_text(SERVER_WITHOUT_REUSE.format(port=port))
+    (tmp_path / "app.sh").write_text(f"exec {sys.executable} server.py")
+    read_reply = f"import socket; assert socket.create_connection(('127.0.0.1', {port})).makefile().read()"
+    verify = f'--verify={sys.executable} -c "{read_reply}"'
+    options = ("--kind=kill", "--target=HV-3", "--max-recovery=20", verify)
+    status, verdict = attack(tmp_path, APPLICATION, *options, *SHORT_RUN)
+    assert status == Exit.INCONCLUSIVE
+    for check in (PROGRAMS_LAST, VERIFY):
+        assert "that it had on HV-3" in checks_with("inconclusive", verdict)[check]
 
 
 def test_crash_loop_that_ends_in_time_counts_as_downtime(tmp_path: Path) -> None:
