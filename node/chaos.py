@@ -14,6 +14,7 @@ from hvcluster.v1 import chaos_pb2, chaos_pb2_grpc
 from model.errors import Failure
 from model.formats import canonical_json
 from model.links.table import LinkTable
+from model.scenario.faults import KillApplications
 from model.storage.damage import CAUGHT, DAMAGES
 from node.core.vm.health import HALT, SERVICE_PREFIX
 from runtime.process.link_store import LinkStore
@@ -71,7 +72,9 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         """Inject a fault into a VM on this node. Another node may only pass on the emulated virus."""
         if (caller := guard.caller()) is not None and caller.node and request.how != CAUGHT:
             await guard.refuse(context, "a node may not inject faults")
-        if request.how not in (*FAULTS, CAUGHT, HALT) and not SERVICE_FAULT.fullmatch(request.how):
+        if request.how not in (*FAULTS, CAUGHT, HALT, KillApplications.NAME) and not SERVICE_FAULT.fullmatch(
+            request.how
+        ):
             text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(FAULTS)}, service:NAME"
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, text)
         if reason := self._why_no_effect(request.group, request.how):

@@ -225,7 +225,7 @@ class RunView(Value):
 
 
 class InjectedFaultView(Value):
-    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`."""
+    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`, or is "kill-app"."""
 
     group: str
     fault: str

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping
 from typing import Final
 
 from model.cluster.vocabulary import FencingToken, PathName
+from model.scenario.faults import KillApplications
 from model.status.view import InjectedFaultView
 from model.storage.damage import CAUGHT
 from node.core.disk.interface import PathAllowed
@@ -214,8 +215,9 @@ class VmHost:
     def break_vm(self, group: str, fault: str) -> bool:
         """Inject a fault (see `InjectedFaults`) into a group's VM. Return False if the VM is not running here."""
         found = [machine for key, machine in sorted(self._machines.items()) if key[0] == group]
-        for machine in found:
-            machine.inject_fault(fault)
+        if fault != KillApplications.NAME:  # the caller has done that inside the guest, and only reports it
+            for machine in found:
+                machine.inject_fault(fault)
         if found and fault not in (CAUGHT, HALT):  # these are only parts of other faults
             self.latest_faults.append(InjectedFaultView(group, fault, time.time_ns() // 1000))
         return bool(found)
@@ -223,7 +225,9 @@ class VmHost:
     def why_no_effect(self, group: str, fault: str) -> str:
         """Return why a fault would leave the newest instance of a VM as it is, or "" if it would not."""
         newest = max((key for key in self._machines if key[0] == group), default=None)
-        return "" if newest is None else self._machines[newest].injected.why_no_effect(fault)
+        if newest is None or fault == KillApplications.NAME:
+            return ""
+        return self._machines[newest].injected.why_no_effect(fault)
 
     def injected(self, group: str, fencing_token: FencingToken) -> InjectedFaults | None:
         """Return the faults injected into a VM, or None if it is off."""

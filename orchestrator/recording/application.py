@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import statistics
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -20,7 +20,7 @@ from orchestrator.clients.client_process import ClientBroken, ClientProcess, Cli
 from orchestrator.driver.driver import Addresses
 from orchestrator.waiting import waiting_for
 from runs.verdict import records as rec
-from runs.verdict.application_timeline import ApplicationTimeline
+from runs.verdict.application_timeline import ApplicationRecord, ApplicationTimeline
 from runs.verdict.history import HistoryFile
 
 SEE_REFERENCE: Final = "see docs/reference/client.md"
@@ -77,15 +77,18 @@ class ApplicationTiming:
 
 @dataclass(frozen=True, slots=True)
 class ApplicationLayout:
-    """Where the application is. `endpoints` has the key in `Addresses.ports` and the guest's port, by name."""
+    """Where the application is. `endpoints` has the key in `Addresses.ports` and the guest's port, by name.
+
+    The endpoints are either the members, or the `floating` addresses.
+    """
 
     members: tuple[str, ...]
     endpoints: dict[str, tuple[str, int]]
-    floating: str = ""
+    floating: tuple[str, ...] = ()
 
 
 def find_application(addresses: Addresses, networks: Mapping[str, str], port: int | None) -> ApplicationLayout:
-    """Return the floating address that publishes a port, or else the VMs that have it. Raises Failure USAGE.
+    """Return the floating addresses that publish a port, or else the VMs that have it. Raises Failure USAGE.
 
     Args:
         networks: The network of each running VM that has an image.
@@ -95,10 +98,15 @@ def find_application(addresses: Addresses, networks: Mapping[str, str], port: in
     def port_of(key: str) -> int | None:
         return next((opened for opened in addresses.ports.get(key, ()) if port in (None, opened)), None)
 
+    endpoints = {}
+    floating_networks = set()
     for floating in addresses.floating:
         if (found := port_of(floating.address)) is not None:
-            members = tuple(vm for vm, network in networks.items() if network == floating.network)
-            return ApplicationLayout(members, {floating.name: (floating.address, found)}, floating.name)
+            endpoints[floating.name] = (floating.address, found)
+            floating_networks.add(floating.network)
+    if endpoints:
+        members = tuple(vm for vm, network in networks.items() if network in floating_networks)
+        return ApplicationLayout(members, endpoints, floating=tuple(endpoints))
     endpoints = {vm: (vm, found) for vm in networks if (found := port_of(vm)) is not None}
     if not endpoints:
         wanted = "a port" if port is None else f"the client's port {port}"
@@ -223,7 +231,7 @@ class ApplicationClient:
         began_s = time.monotonic()
         with waiting_for("the first write to be read back"):
             while True:
-                read = await self._read(began_s)
+                read = await self._read(began_s, self._processes)
                 lacking = [endpoint for endpoint, values in read.values.items() if value not in values]
                 waited_s = time.monotonic() - began_s
                 if read.values and not lacking and (not read.errors or waited_s >= self.timing.reader_s):
@@ -241,8 +249,8 @@ class ApplicationClient:
         return tuple(read.values)
 
     async def _leader_source(self, described: ClientReply) -> str:
-        if self._layout.floating:
-            return BY_ADDRESS
+        if self._layout.floating:  # of several holders, none need be the leader
+            return BY_ADDRESS if len(self._layout.floating) == 1 else ""
         if len(self.members) == 1:
             return ""
         if "is_leader" in described.operations:
@@ -269,15 +277,18 @@ class ApplicationClient:
         return tuple(sorted(value for value in found if value in own or value in unknown))
 
     async def _call(self, endpoint: str, operation: str, limit_s: float, **fields: object) -> ClientReply:
+        return await self._call_in(self._processes[endpoint], endpoint, operation, limit_s, **fields)
+
+    async def _call_in(
+        self, process: ClientProcess, endpoint: str, operation: str, limit_s: float, **fields: object
+    ) -> ClientReply:
         key, port = self._layout.endpoints[endpoint]
         address = self._addresses().ports.get(key, {}).get(port)
         if address is None:
             return ClientReply(0, "the switch has not opened its port")
-        return await self._processes[endpoint].call(operation, limit_s, address=[address.host, address.port], **fields)
+        return await process.call(operation, limit_s, address=[address.host, address.port], **fields)
 
-    def _add(
-        self, record: rec.ApplicationWriting | rec.ApplicationWrite | rec.ApplicationRead | rec.LeadersObserved
-    ) -> None:
+    def _add(self, record: ApplicationRecord) -> None:
         self.timeline.feed(record)
         self._history.add(record)
 
@@ -372,9 +383,9 @@ class ApplicationClient:
             self._claims.pop(member, None)
 
     def _observe_leaders(self) -> None:
-        if self._layout.floating:
+        if self.timeline.began.leader_from == BY_ADDRESS:
             holders = self._addresses().floating.items()
-            leaders = tuple(vm for floating, vm in holders if vm and floating.name == self._layout.floating)
+            leaders = tuple(vm for floating, vm in holders if vm and floating.name in self._layout.floating)
         else:
             since_s = time.monotonic() - self.timing.claim_s
             leaders = tuple(sorted(member for member, at_s in self._claims.items() if at_s >= since_s))
@@ -409,7 +420,49 @@ class ApplicationClient:
         except ClientBroken as broken:
             self._broke(broken)
             return False
-        return is_served and self.timeline.findings[-1].is_sound
+        return is_served and self.timeline.findings[-1].is_sound and not self.timeline.lost
+
+    async def check_without(self, absent: Sequence[str], before_s: float) -> bool:
+        """Read the endpoints that serve while some members are absent. The writes go on.
+
+        Return False if they keep lacking a value that was acknowledged by `before_s`.
+        """
+        serving = sorted(self.timeline.endpoints_serving_since(before_s).difference(absent))
+        if not serving or self.is_broken:
+            return True
+        # A long read in a writer's process would look like an outage.
+        readers = {endpoint: ClientProcess(self._command, self._variables) for endpoint in serving}
+        try:
+            read = await self._read_remaining(readers, tuple(absent), before_s)
+        except ClientBroken as broken:
+            self._broke(broken)
+            return True
+        finally:
+            for process in readers.values():
+                await process.close()
+        self._add(read)
+        if not read.values:
+            errors = summarize(list(read.errors.values()), limit=1)
+            self._note(f"the application took writes without {listed(absent)}, but could not be read then ({errors})")
+        return not self.timeline.remaining_findings[-1].missing
+
+    async def _read_remaining(
+        self, readers: Mapping[str, ClientProcess], absent: tuple[str, ...], before_s: float
+    ) -> rec.RemainingMembersRead:
+        """Read until no value is missing, or until values or replies have been missing for `missing_s`."""
+        began_s = time.monotonic()
+        missing_since_s = None
+        with waiting_for(f"a read without {listed(absent)} to have the earlier values"):
+            while True:
+                found = await self._read(began_s, readers)
+                read = rec.RemainingMembersRead(absent, before_s, found.values, found.errors)
+                if read.values and not self.timeline.examine_remaining(read).missing:
+                    return read
+                if read.values and missing_since_s is None:
+                    missing_since_s = time.monotonic()
+                if time.monotonic() - (missing_since_s or began_s) >= self.timing.missing_s:
+                    return read
+                await asyncio.sleep(self.timing.retry_s)
 
     async def _read_until_settled(self, unreadable_s: float) -> rec.ApplicationRead:
         """Read until the members agree and have every value, or until the same kind of problem has lasted."""
@@ -422,7 +475,7 @@ class ApplicationClient:
         first_seen_s: dict[_ReadProblem, float] = {}
         with waiting_for("a read with exactly the written values") as wait:
             while True:
-                read = await self._read(began_s)
+                read = await self._read(began_s, self._processes)
                 finding = self.timeline.examine(read)
                 if finding.is_sound:
                     if _ReadProblem.MISSING in first_seen_s:
@@ -438,11 +491,12 @@ class ApplicationClient:
                     return read
                 await asyncio.sleep(self.timing.retry_s)
 
-    async def _read(self, since_s: float) -> rec.ApplicationRead:
-        replies = await asyncio.gather(*(self._call(name, "read", self.timing.read_s) for name in self._processes))
+    async def _read(self, since_s: float, readers: Mapping[str, ClientProcess]) -> rec.ApplicationRead:
+        calls = (self._call_in(process, name, "read", self.timing.read_s) for name, process in readers.items())
+        replies = await asyncio.gather(*calls)
         values = {}
         errors = {}
-        for endpoint, reply in zip(self._processes, replies, strict=True):
+        for endpoint, reply in zip(readers, replies, strict=True):
             if reply.values is None:
                 errors[endpoint] = reply.error or ""
             else:

@@ -105,6 +105,10 @@ class JudgedRun:
             await application.check()
         if not application.timeline.lost:
             self.recorder.note(application.describe_resolution())
+        if len(application.members) > 1 and not application.timeline.remaining_findings:
+            self.recorder.note(
+                "the application was not read while a member was absent, which can hide missing replicas"
+            )
         await application.close()
         observer = self.recorder.clusters[HOSTS].observer
         for vm in sorted(observer.driver.definition.real_vms.intersection(application.members)):

@@ -13,7 +13,7 @@ from model.errors import Failure
 from model.history.events import PUBLISHED_PORTS
 from model.links.table import unexpired
 from model.scenario.actions import Submit, describe_action
-from model.scenario.faults import BreakVm, CutGuestPower, FaultImpact, KillProcess
+from model.scenario.faults import BreakVm, CutGuestPower, Fault, FaultImpact, KillApplications, KillProcess
 from model.status.view import InjectedFaultView
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
@@ -234,7 +234,11 @@ class FaultWatcher:
                 self._record_vm_fault(found, cluster.snapshot.definition)
 
     def _record_vm_fault(self, found: InjectedFaultView, cluster: ClusterDefinition) -> None:
-        step = BreakVm(found.group, found.fault)
+        step: Fault
+        if found.fault == KillApplications.NAME:
+            step = KillApplications((found.group,))
+        else:
+            step = BreakVm(found.group, found.fault)
         age_s = max(0, wall_clock_us() - found.wall_us) / US_PER_S
         self._recorder.say(describe_action(step), age_s)
         self._recorder.record_step(step, cluster, age_s=age_s)

@@ -55,6 +55,7 @@ class _ActiveAttack:
     action: Action
     fault: int
     no_effect: str = ""
+    injected_s: float = math.inf
 
 
 class Attacker:
@@ -314,6 +315,7 @@ class Attacker:
                     break
             if not attack_round.brief and await self.until_failed_over() and survivable:
                 await self.check_programs()  # before the repair, since a program may work on the lost host only
+            await self._check_remaining_members(active)
         except Failure as error:
             if not active:
                 raise
@@ -331,6 +333,18 @@ class Attacker:
                 self._recorder.say("  the application has a problem, so no further fault follows")
                 return
         await self.recover(active[0].fault)
+
+    async def _check_remaining_members(self, active: Sequence[_ActiveAttack]) -> None:
+        """Read the application before the repair, since the absent members may bring back what only they have."""
+        absent: list[str] = []
+        for attack in active:
+            absent += self._timeline.faults[attack.fault].began.absent
+        if self._application is None or not absent or self._stop.is_set():
+            return
+        began_s = self._clock.now_s()
+        if not await self._application.check_without(list(dict.fromkeys(absent)), active[0].injected_s):
+            self._schedule.omitted.append(f"the read during {active[0].attack}")
+        self._schedule.wait(self._clock.now_s() - began_s)
 
     async def until_failed_over(self) -> bool:
         """Wait for the failovers that are owed, and return False if one is overdue."""
@@ -427,6 +441,7 @@ class Attacker:
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
         active.no_effect = await self.perform(attack.cluster, active.action, attack.action)
+        active.injected_s = self._clock.now_s()
         for warning in self._clusters[attack.cluster].not_emulated(attack.action):
             self._recorder.note(warning)
         if active.no_effect:

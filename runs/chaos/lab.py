@@ -59,6 +59,10 @@ class ApplicationUnderTest(Protocol):
         """Wait for an acknowledged write, and return False if there is none in time."""
         ...
 
+    async def check_without(self, absent: Sequence[str], before_s: float) -> bool:
+        """Return False if the other members serve without a value that was acknowledged by this time."""
+        ...
+
     async def check(self) -> bool:
         """Stop the writes, read them back, and return False if the application has a problem."""
         ...

@@ -184,6 +184,7 @@ class GroupConditions:
             left_offline=group.left_offline,
             saving_s=round(2 * self._saving_us.get(group.name, 0) / US_PER_S, 1),
             lacks_only_clients=self._lacks_only_clients(role, group),
+            is_real=role.vm.is_real,
         )
 
     def _lacks_only_clients(self, role: Role, group: GroupView) -> bool:

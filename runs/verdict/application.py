@@ -8,7 +8,7 @@ from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.status.health import summarize
 
-from .application_timeline import ApplicationTimeline, ReadFinding
+from .application_timeline import ApplicationTimeline, RemainingFinding
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .gaps import Gap
 from .records import ApplicationWrite, FloatingAddressObserved
@@ -34,15 +34,15 @@ def check_application(timeline: RunTimeline, application: ApplicationTimeline) -
         yield _check_leadership(timeline, application)
 
 
-def _when(timeline: RunTimeline, write: ApplicationWrite, finding: ReadFinding) -> str:
+def _when(timeline: RunTimeline, write: ApplicationWrite, read_s: float) -> str:
     """Say when a write was acknowledged, relative to the faults before the read that missed it."""
-    faults = [fault for fault in timeline.faults.values() if fault.began.at_s < finding.read.at_s]
+    faults = [fault for fault in timeline.faults.values() if fault.began.at_s < read_s]
     during = [fault for fault in faults if fault.began.at_s <= write.at_s <= fault.repaired_s]
     if during:
         return f"during {during[-1].began.text}"
     # The value has outlived the faults before the last read that had it.
     reads = [] if timeline.application is None else [seen.read.at_s for seen in timeline.application.findings]
-    kept_s = max([write.at_s, *(at_s for at_s in reads if at_s < finding.read.at_s)])
+    kept_s = max([write.at_s, *(at_s for at_s in reads if at_s < read_s)])
     if suspects := [fault for fault in faults if fault.began.at_s > kept_s]:
         return f"before {suspects[0].began.text}"
     return f"after {faults[-1].began.text}" if faults else "without any fault"
@@ -52,11 +52,11 @@ def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> 
     """Return a line for each group of lost writes: how many, which endpoint acknowledged them, and when."""
     groups: dict[tuple[str, str], list[ApplicationWrite]] = {}
     seen: set[int] = set()
-    for finding in application.findings:
-        for value in sorted(set(finding.lost) - seen):
+    for read_s, lost in application.losses:
+        for value in sorted(set(lost) - seen):
             write = application.writes[value]
-            groups.setdefault((write.endpoint, _when(timeline, write, finding)), []).append(write)
-        seen.update(finding.lost)
+            groups.setdefault((write.endpoint, _when(timeline, write, read_s)), []).append(write)
+        seen.update(lost)
     lines = []
     for (endpoint, when), writes in groups.items():
         first = timeline.time_of_day(writes[0].at_s)
@@ -69,10 +69,12 @@ def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> 
 def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
     writes = count(len(application.acknowledged), "acknowledged write")
     if lost := application.lost:
-        first = next(finding for finding in application.findings if finding.lost)
-        moments = Counter(_when(timeline, application.writes[value], first) for value in first.lost)
-        period = Gap(min(application.writes[value].at_s for value in lost), first.read.at_s)
+        read_s, first_lost = application.losses[0]
+        moments = Counter(_when(timeline, application.writes[value], read_s) for value in first_lost)
+        period = Gap(min(application.writes[value].at_s for value in lost), read_s)
         text = f"{len(lost):,} of {writes} are lost; they were acknowledged {listed(list(moments))}"
+        if not any(finding.lost for finding in application.findings):
+            text += "; " + _describe_missing(next(found for found in application.remaining_findings if found.lost))
         return CheckResult(KEEPS_WRITES, FAILED, text, period=period)
     for finding in application.findings:
         if finding.invented:
@@ -84,7 +86,16 @@ def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> Ch
     if lacking := next((finding.lacking for finding in application.findings if finding.lacking), None):
         text = f"the members disagree, so the writes that {listed(list(lacking))} did not show may be lost"
         return CheckResult(KEEPS_WRITES, INCONCLUSIVE, text, "find out why they disagree, and run again")
+    if doubtful := next((finding for finding in application.remaining_findings if finding.missing), None):
+        text = f"{_describe_missing(doubtful)}, so the lasting loss of a member may lose writes"
+        return CheckResult(KEEPS_WRITES, INCONCLUSIVE, text, "acknowledge a write only once it is replicated")
     return CheckResult(KEEPS_WRITES, PASSED, f"read back {writes} from {listed(list(last.read.values))}")
+
+
+def _describe_missing(finding: RemainingFinding) -> str:
+    server = f"the leader {finding.leader}" if finding.leader else listed(list(finding.read.values))
+    values = count(len(finding.missing), "acknowledged value")
+    return f"in the absence of {listed(finding.read.absent)}, {server} served without {values}"
 
 
 def _check_agreement(application: ApplicationTimeline) -> CheckResult:

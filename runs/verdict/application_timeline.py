@@ -6,7 +6,7 @@ The application is a set to which each write adds a unique value, as in Jepsen's
 import math
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 from . import records as rec
 from .gaps import Gap
@@ -14,6 +14,10 @@ from .gaps import Gap
 APPLICATION: Final = "the application"
 MIN_GAP_S: Final = 2.0
 """A longer time without an acknowledged write is a gap in the service."""
+
+ApplicationRecord: TypeAlias = (
+    rec.ApplicationWriting | rec.ApplicationWrite | rec.ApplicationRead | rec.RemainingMembersRead | rec.LeadersObserved
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +42,30 @@ class ReadFinding:
         return self.is_complete and not (self.lost or self.lacking or self.invented)
 
 
+@dataclass(frozen=True, slots=True)
+class RemainingFinding:
+    """What a read shows while some members are absent.
+
+    Attributes:
+        missing: The values that were acknowledged before, and that the remaining members do not show.
+        leader: The remaining member that leads and lacks those values, which makes them lost. Otherwise "".
+    """
+
+    read: rec.RemainingMembersRead
+    missing: tuple[int, ...]
+    leader: str = ""
+
+    @property
+    def lost(self) -> tuple[int, ...]:
+        return self.missing if self.leader else ()
+
+
 class ApplicationTimeline:
     """What has happened to the application.
 
     Attributes:
-        findings: One entry for each read.
+        findings: One entry for each read after a fault.
+        remaining_findings: One entry for each read during a fault.
         open_gap: The last of `gaps`, if the writes stopped during it, and none has been acknowledged since.
     """
 
@@ -53,15 +76,14 @@ class ApplicationTimeline:
         self.has_given_up = False
         self.last_error = ""
         self.findings: list[ReadFinding] = []
+        self.remaining_findings: list[RemainingFinding] = []
         self.leaders: list[rec.LeadersObserved] = []
         self.gaps: list[Gap] = []
         self.open_gap: Gap | None = None
         self._last_sent_s = -math.inf  # of an acknowledged write
         self._served_s: float | None = None  # while writing, the time of the last acknowledgement or of the start
 
-    def feed(
-        self, record: rec.ApplicationWriting | rec.ApplicationWrite | rec.ApplicationRead | rec.LeadersObserved
-    ) -> None:
+    def feed(self, record: ApplicationRecord) -> None:
         """Process the next record."""
         match record:
             case rec.ApplicationWriting():
@@ -72,6 +94,8 @@ class ApplicationTimeline:
                 self._write(record)
             case rec.ApplicationRead():
                 self.findings.append(self.examine(record))
+            case rec.RemainingMembersRead():
+                self.remaining_findings.append(self.examine_remaining(record))
             case rec.LeadersObserved():
                 self.leaders.append(record)
 
@@ -114,6 +138,23 @@ class ApplicationTimeline:
             is_complete=is_complete,
         )
 
+    def examine_remaining(self, read: rec.RemainingMembersRead) -> RemainingFinding:
+        """Compare a read during a fault with the writes before that fault."""
+        if not read.values:
+            return RemainingFinding(read, missing=())
+        earlier = {value for value in self.acknowledged if self.writes[value].at_s <= read.before_s}
+        anywhere = set[int]().union(*read.values.values())
+        leaders = self.leaders_at(math.inf).difference(read.absent)
+        leader = leaders.pop() if len(leaders) == 1 else ""
+        if leader in read.values:
+            return RemainingFinding(read, tuple(sorted(earlier.difference(read.values[leader]))), leader)
+        is_behind_address = read.values.keys().isdisjoint(self.began.members)
+        return RemainingFinding(read, tuple(sorted(earlier - anywhere)), leader if is_behind_address else "")
+
+    def endpoints_serving_since(self, since_s: float) -> set[str]:
+        """Return the endpoints that have acknowledged a write which was sent after this time."""
+        return {write.endpoint for write in self.writes.values() if write.sent_s > since_s and not write.error}
+
     def _serving_leader(self) -> str:
         """Return the member that has last begun to lead, if it still leads, or else ""."""
         newest = self.successive_leaders[-1:]
@@ -148,9 +189,16 @@ class ApplicationTimeline:
         return False
 
     @property
+    def losses(self) -> list[tuple[float, tuple[int, ...]]]:
+        """The time and the lost values of each read that has shown any. The reads during a fault come last."""
+        found = [(finding.read.at_s, finding.lost) for finding in self.findings]
+        found += [(finding.read.at_s, finding.lost) for finding in self.remaining_findings]
+        return [(read_s, lost) for read_s, lost in found if lost]
+
+    @property
     def lost(self) -> set[int]:
         """The acknowledged values that some read has shown to be lost."""
-        return set[int]().union(*(finding.lost for finding in self.findings))
+        return set[int]().union(*(lost for _, lost in self.losses))
 
     @property
     def successive_leaders(self) -> list[str]:

@@ -11,7 +11,7 @@ from typing import Final
 from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.operations import FillVolume, OfflineVolume
-from model.scenario.criteria import Criteria
+from model.scenario.criteria import WATCH_DOWNTIME_S, Criteria
 from model.scenario.faults import DegradeLinks, FaultImpact
 from model.status.health import summarize
 from model.status.redundancy import nowhere_to_fail_over
@@ -33,6 +33,8 @@ SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
 ADDRESS_LAG_S: Final = 3 + NOTICE_S
 """How late a run can learn that a floating address has no holder. The switch asks three times, once a second."""
+LATE_EFFECT_S: Final = 120.0
+"""For this long after the lab has recovered, guests may still react to a fault, as with an election or a failback."""
 MORE_REQUESTS: Final = "lower `requests_every_s` in a scenario, or --interval-ms for `hvc chaos`"
 _KILL_ONE_HOST: Final = "kill a host that has VMs, in a cluster that keeps quorum and storage without it"
 
@@ -263,11 +265,7 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             if unexplained_s <= limit_s:
                 continue
             text = f"{_describe(timeline, client, gap)}, and no fault accounts for {format_seconds(unexplained_s)}"
-            remedy = (
-                "a watch does not record every operation, nor what a guest does to itself; "
-                f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
-            )
-            problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
+            problem = CheckResult(ACCOUNTED, FAILED, text, _unexplained_remedy(criteria), client, gap)
             if is_open and (obstacle := cluster.conditions[client].obstacle):
                 problem = _left_down(timeline, problem, gap, obstacle)
             # A node that gets no CPU time is declared down, which costs up to one failover.
@@ -281,19 +279,90 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             elif may_have_starved:
                 problem = _too_busy(problem)
             problems.append(problem)
+    in_guests = list(_check_outages_in_guests(timeline, criteria))
+    problems += [result for result in in_guests if result.outcome is not PASSED]
     if problems:
         return worst_of(problems)
     if not timeline.clients:
         return CheckResult(ACCOUNTED, NOT_CHECKED, "no VM or role has a client")
-    # The report's table has the whole gaps, and also those of the application.
+    # The report's table has the whole gaps.
     without_cause = [(client, gap) for client, gap in timeline.gaps() if not timeline.causes(client, gap)]
     longest_s = max([longest_s, *(gap.seconds for client, gap in without_cause if client in timeline.clients)])
     found = f"the longest gap of unknown cause was {format_seconds(longest_s)}" if longest_s else "no gap lacks a fault"
     text = f"{found}; the limit for those is {limit_s:g} s"
-    if own_s := [gap.seconds for client, gap in without_cause if client not in timeline.clients]:
-        found = f"the longest gap of a VM with an unknown cause was {format_seconds(longest_s)}"
-        text = f"{found}; this check does not judge the application's, which was {format_seconds(max(own_s))}"
+    if in_guests:
+        tolerated = summarize([result.text for result in in_guests], limit=1)
+        text = f"the longest gap of a VM with an unknown cause was {format_seconds(longest_s)}; {tolerated}"
     return CheckResult(ACCOUNTED, PASSED, text)
+
+
+def _unexplained_remedy(criteria: Criteria) -> str:
+    if not criteria.watch:
+        return ""
+    return (
+        "a watch does not record every operation, nor what a guest does to itself; "
+        f"if you caused it, allow more than {criteria.max_unexplained_s:g} s with `hvc chaos --watch --max-downtime`"
+    )
+
+
+def _check_outages_in_guests(timeline: RunTimeline, criteria: Criteria) -> Iterator[CheckResult]:
+    """Yield a result for each gap of the application or a floating address that began outside a fault, longest first.
+
+    How long the guests may take to get over a fault is unknown, so a gap that begins during one needs no other cause.
+    """
+    # A client that waits a second after an error cannot measure the shorter limit of a chaos run.
+    limit_s = criteria.max_unexplained_s if criteria.watch else WATCH_DOWNTIME_S
+    disturbances = _disturbances(timeline)
+    if not criteria.watch:  # it often follows the guests' first boot, and then sets up the application
+        disturbances.append(Gap(timeline.begin_s, timeline.begin_s))
+    for client, gap in sorted(timeline.gaps(), key=lambda item: -item[1].seconds):
+        if client in timeline.clients:
+            continue
+        ahead = [period for period in disturbances if period.end_s >= gap.begin_s]
+        unexplained = Gap(gap.begin_s, min([gap.end_s, *(period.begin_s - NOTICE_S for period in ahead)]))
+        if unexplained.seconds <= 0:
+            continue
+        described = _describe(timeline, client, gap)
+        without_cause = f"{described}, and no fault accounts for {format_seconds(unexplained.seconds)}"
+        recovered_s = max((period.end_s for period in disturbances if period not in ahead), default=-math.inf)
+        lag_s = 0.0 if client == APPLICATION else ADDRESS_LAG_S
+        is_busy = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S).covered_s(timeline.busy) > 0
+        result = CheckResult(ACCOUNTED, PASSED, "", client=client, period=gap)
+        if unexplained.seconds - lag_s <= limit_s:
+            yield replace(result, text=f"{without_cause}, which is within the limit of {limit_s + lag_s:g} s")
+        elif gap.begin_s - recovered_s <= LATE_EFFECT_S:
+            event = "the start of the run" if recovered_s == timeline.begin_s else "the recovery from a fault"
+            delay = format_seconds(gap.begin_s - recovered_s)
+            yield replace(result, text=f"{described}, which counts as a late effect, {delay} after {event}")
+        elif is_busy and client == APPLICATION and not _has_failed_write(timeline, gap):
+            yield replace(result, text=f"{described}, but only for a slow write while this machine was busy")
+        else:
+            problem = replace(result, outcome=FAILED, text=without_cause, remedy=_unexplained_remedy(criteria))
+            if unexplained.seconds - lag_s - unexplained.covered_s(timeline.stalls) <= limit_s:
+                problem = _unobserved(timeline, problem, gap)
+            elif is_busy:  # a guest that gets no CPU time can lose its lead
+                problem = _too_busy(problem)
+            yield problem
+
+
+def _disturbances(timeline: RunTimeline) -> list[Gap]:
+    """Return the periods in which a fault could reach the guests, each until the lab had recovered."""
+    hosts = timeline.clusters[HOSTS]
+    periods = hosts.blocked + [failover.period for failover in hosts.failovers]
+    for fault in timeline.faults.values():
+        is_harmful = fault.began.impact is not FaultImpact.NONE and not fault.refused
+        if is_harmful and timeline.can_affect(fault.began, APPLICATION):
+            periods.append(fault.period)
+    return periods
+
+
+def _has_failed_write(timeline: RunTimeline, gap: Gap) -> bool:
+    """Return True if a write has failed in a gap, at the endpoint that took the last one. Others may refuse all."""
+    assert timeline.application is not None, "the gap is the application's"
+    writes = timeline.application.writes.values()
+    serving = {write.endpoint for write in writes if not write.error and write.at_s == gap.begin_s}
+    failed = {write.endpoint for write in writes if write.error and gap.begin_s < write.at_s <= gap.end_s}
+    return not failed.isdisjoint(serving) if serving else bool(failed)
 
 
 def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap]:

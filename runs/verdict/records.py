@@ -264,6 +264,18 @@ class ApplicationRead(_Record):
     errors: dict[str, str]
 
 
+class RemainingMembersRead(_Record):
+    """The values of this run at the endpoints that serve while the members in `absent` are paused or separated.
+
+    They should have each value that was acknowledged by `before_s`, when that fault was in force. The writes go on.
+    """
+
+    absent: tuple[str, ...]
+    before_s: float
+    values: dict[str, tuple[int, ...]]
+    errors: dict[str, str]
+
+
 class LeadersObserved(_Record):
     """The members that claim to lead have changed."""
 
@@ -450,6 +462,7 @@ class GroupCondition(Value, omit_defaults=True):
         saving_s: How long it takes to save and restore its memory, while it is being saved or is saved.
         lacks_only_clients: Its host redirects its I/O, and is cut from its clients' network. Its gap then says nothing
             about its storage.
+        is_real: It is a VM with an image.
     """
 
     host: str
@@ -464,6 +477,7 @@ class GroupCondition(Value, omit_defaults=True):
     left_offline: bool = False
     saving_s: float = 0.0
     lacks_only_clients: bool = False
+    is_real: bool = False
 
 
 class ClusterObserved(_Record):
@@ -542,6 +556,7 @@ HistoryRecord: TypeAlias = (
     | ApplicationWriting
     | ApplicationWrite
     | ApplicationRead
+    | RemainingMembersRead
     | LeadersObserved
     | FloatingAddressObserved
     | ConsoleRead

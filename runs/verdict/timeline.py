@@ -13,7 +13,7 @@ from model.history.facts import FactKind
 from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
-from .application_timeline import APPLICATION, ApplicationTimeline
+from .application_timeline import APPLICATION, ApplicationRecord, ApplicationTimeline
 from .failovers import FailoverTracker, OwedFailover
 from .gaps import NOTICE_S, ClientStats, Gap, merge_gaps
 
@@ -256,7 +256,7 @@ class RunTimeline:
         match record:
             case rec.ApplicationBegan():
                 self.application = ApplicationTimeline(record)
-            case rec.ApplicationWriting() | rec.ApplicationWrite() | rec.ApplicationRead() | rec.LeadersObserved():
+            case _ if isinstance(record, ApplicationRecord):
                 assert self.application is not None, "ApplicationBegan comes first"
                 self.application.feed(record)
             case rec.FloatingAddressObserved():
@@ -460,12 +460,22 @@ class RunTimeline:
         return sorted(faults, key=lambda fault: fault.began.at_s)
 
     def can_affect(self, fault: rec.FaultBegan, client: str) -> bool:
-        """Return False if a fault is confined to another group, or to a LUN that the client's group does not need."""
+        """Return False if a fault is confined to another group, or to a LUN that the client's group does not need.
+
+        One real VM may need another, as a web server needs its database.
+        """
         if fault.client not in ("", client):
-            return False
+            return self._is_in_guests(fault.client) and self._is_in_guests(client)
         if fault.lun is None or self._may_need_other_vms(client):
             return True
         return fault.lun in self.clusters[rec.HOSTS].used_luns[client]
+
+    def _is_in_guests(self, client: str) -> bool:
+        """Return True for a real VM, the application or a floating address."""
+        if client == APPLICATION or any(client == address_phrase(seen.name) for seen in self.floating):
+            return True
+        cluster = self.cluster_of(client)
+        return cluster is not None and cluster.conditions[client].is_real
 
     def _may_need_other_vms(self, client: str) -> bool:
         """Return False for a built-in VM or service of the hosts, and True for a real VM or a guest cluster's role."""

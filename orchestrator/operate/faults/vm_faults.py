@@ -1,6 +1,7 @@
 """Inject the faults of several VMs at once into a running lab."""
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from typing import Final
 
@@ -68,7 +69,7 @@ async def inject(observer: Observer, fault: GuestFault, boot_wait_s: float | Non
             require_controllable(snapshot, fault.vms, resets=True)
             # A reset takes a turn through the cluster's database, so the guests are first halted directly.
             try:
-                await together(_halt(observer, group) for group in groups)
+                await together(_tell_host(observer, group, "halt") for group in groups)
             finally:  # no guest may stay halted
                 await asyncio.shield(together(_power(observer, vm, "reset", boot_wait_s) for vm in fault.vms))
             return OperationResult(f"cut the power of {listed(fault.vms)}, which started again")
@@ -76,7 +77,7 @@ async def inject(observer: Observer, fault: GuestFault, boot_wait_s: float | Non
             if lacking := await without_application(observer, fault.vms):
                 remedy = "use an image from `hvc vhd build` without --system, or kill a process with `hvc exec`"
                 raise Failure(Exit.REFUSED, f"no application that can be killed runs in {listed(lacking)}", remedy)
-            await together(_kill_application(observer, vm) for vm in fault.vms)
+            await together(_kill_application(observer, group) for group in groups)
             return OperationResult(f"killed the application in {listed(fault.vms)}")
         case _:
             raise AssertionError(f"running labs have no handler for {fault.NAME}")
@@ -113,14 +114,17 @@ async def _split(observer: Observer, fault: SplitGuests) -> OperationResult:
     return OperationResult(text, "repair it", "hvc heal all guests")
 
 
-async def _halt(observer: Observer, group: GroupView) -> None:
+async def _tell_host(observer: Observer, group: GroupView, how: str) -> None:
     address = (await observer.driver.addresses()).nodes.get(group.owner)
     if address is None:
         raise Failure(Exit.UNREACHABLE, f"the host of {group.name} is unreachable", "see `hvc status`")
-    await chaos.break_vm(address, observer.driver.definition.node_name(group.owner), group.name, "halt")
+    await chaos.break_vm(address, observer.driver.definition.node_name(group.owner), group.name, how)
 
 
-async def _kill_application(observer: Observer, vm: str) -> None:
+async def _kill_application(observer: Observer, group: GroupView) -> None:
+    vm = group.name
     result = await run_in_guest(observer, vm, ("/dev/busybox", "sh", "-c", f"echo 1 > {_KILL_FILE}"))
     if result.status:
         raise Failure(Exit.FAILED, f"the application in {vm} was not killed", f"see `hvc connect {vm} --log`")
+    with contextlib.suppress(Failure):  # the kill has succeeded, and only a watch needs this record
+        await _tell_host(observer, group, KillApplications.NAME)

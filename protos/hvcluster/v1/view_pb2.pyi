@@ -705,7 +705,7 @@ Global___CoreGroups: _TypeAlias = CoreGroups  # noqa: Y015
 
 @_typing.final
 class InjectedFaultView(_message.Message):
-    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`."""
+    """A fault of a VM that a node has been asked for. `fault` is as in `BreakVm`, or is "kill-app"."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

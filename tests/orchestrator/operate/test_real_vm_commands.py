@@ -14,6 +14,7 @@ from hvcluster_client import Lab
 from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
+from runs.verdict.application import KEEPS_WRITES
 from runs.verdict.conduct import TESTED
 from tests.clients.docstring_examples import NEED_IMAGES, check_example
 from tests.frontends.cli import preloaded
@@ -49,6 +50,24 @@ def add(address, value):
         print(value, file=file)
 def read(address):
     return [int(value) for value in Path("values").read_text().split()]
+"""
+# Each member keeps its own values, and a read collects those of the members that reply.
+UNREPLICATED_CLIENT = """
+import socket
+from pathlib import Path
+def replies(host, port):
+    try:
+        with socket.create_connection((host, port), timeout=3) as connection:
+            return bool(connection.recv(5))
+    except OSError:
+        return False
+def add(address, value):
+    assert replies(*address)
+    with Path("members", str(address[1])).open("a") as file:
+        print(value, file=file)
+def read(address):
+    files = [file for file in Path("members").iterdir() if replies(address[0], int(file.name))]
+    return [value for file in files for value in file.read_text().split()]
 """
 
 
@@ -156,10 +175,21 @@ def test_pause_of_all_reaches_the_guests_behind_a_client_but_resumes_none_that_w
         tiers("down", "--purge")
 
 
-def test_watch_sees_a_power_cut(hvc: Hvc) -> None:
-    workload = f"{preloaded.PROGRAM} guests power-cut one"
+def test_values_that_only_a_paused_member_has_keep_a_run_from_passing(hvc: Hvc) -> None:
+    (hvc.folder / "unreplicated.py").write_text(UNREPLICATED_CLIENT)
+    (hvc.folder / "members").mkdir()
+    aim = ("--kind=pause-guests", "--target=one", "--hold=5")
+    done = hvc("chaos", "--client=unreplicated.py", *aim, "--json", timeout=600)
+    checks = {check["name"]: check for check in json.loads(done.stdout)["checks"]}
+    assert checks[KEEPS_WRITES]["outcome"] == "inconclusive"
+    assert "in the absence of one, two served without" in checks[KEEPS_WRITES]["text"]
+
+
+@pytest.mark.parametrize(("kind", "text"), [("power-cut", "power_cut one"), ("kill-app", "kill_app one")])
+def test_watch_sees_a_fault_that_ends_by_itself(hvc: Hvc, kind: str, text: str) -> None:
+    workload = f"{preloaded.PROGRAM} guests {kind} one"
     verdict = json.loads(ok(hvc, "chaos", "--watch", "--workload", workload, "--json"))
-    assert [fault["text"] for fault in verdict["faults"]] == ["power_cut one"]
+    assert [fault["text"] for fault in verdict["faults"]] == [text]
 
 
 def test_command_that_is_no_text_is_refused(hvc: Hvc) -> None:

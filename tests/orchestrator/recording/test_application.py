@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import textwrap
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest import mock
@@ -248,3 +249,25 @@ def test_floating_address_is_the_only_endpoint_for_the_guests_on_its_network() -
     addresses = Addresses(ports=ports, floating={FloatingAddress("shop", "10.0.2.200"): "one"})
     layout = find_application(addresses, {"one": "", "two": "", "other": "DMZ"}, None)
     assert (layout.members, list(layout.endpoints)) == (("one", "two"), ["shop"])
+
+
+def test_each_floating_address_with_the_port_is_an_endpoint() -> None:
+    ports = {"10.0.2.200": {80: Address("127.0.0.1", 1)}, "10.0.2.201": {80: Address("127.0.0.1", 2)}}
+    floating = {FloatingAddress("a", "10.0.2.200"): "one", FloatingAddress("b", "10.0.2.201"): "two"}
+    layout = find_application(Addresses(ports=ports, floating=floating), {"one": "", "two": ""}, 80)
+    assert list(layout.endpoints) == ["a", "b"]
+
+
+@pytest.mark.parametrize("is_replicated", [True, False])
+async def test_remaining_member_is_read_while_the_writes_go_on(tmp_path: Path, is_replicated: bool) -> None:
+    async with started(write_client(tmp_path, REPLICATED)) as application:
+        assert await application.until_acknowledged()
+        before_s = time.monotonic()
+        if not is_replicated:
+            (tmp_path / "two").write_text("")
+        async with asyncio.timeout(TIMEOUT_S):
+            while "two" not in application.timeline.endpoints_serving_since(before_s):
+                await application.until_acknowledged()
+        assert await application.check_without(["one"], before_s) == is_replicated
+        assert list(application.timeline.remaining_findings[-1].read.values) == ["two"]
+        assert application.is_writing

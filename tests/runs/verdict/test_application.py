@@ -4,12 +4,13 @@ import pytest
 
 from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
+from model.values import replace
 from orchestrator.chaos import html_report
 from runs.verdict import records as rec
 from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
 from runs.verdict.application_timeline import ApplicationTimeline
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, check_downtime
-from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED
+from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from runs.verdict.conduct import COVERED
 from runs.verdict.judge import judge
 from runs.verdict.report import context_lines
@@ -324,12 +325,114 @@ def test_floating_address_must_be_announced_when_it_moves(is_unannounced: bool) 
     assert (ANNOUNCED in run.problems()) == is_unannounced
 
 
-def test_check_of_outages_names_a_gap_of_the_application_that_has_no_fault() -> None:
+def without_replicas(endpoints: tuple[str, ...], leader_from: str, shown: dict[str, tuple[int, ...]]) -> ImaginedRun:
+    """Return a run in which `b` shows these values while `a` is paused, and all values are back afterwards."""
     run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), endpoints, endpoints, leader_from))
+    if leader_from:
+        run.add(rec.LeadersObserved(("a",)))
+    run.add(rec.ApplicationWrite(endpoints[0], run.now_s, 1))
+    run.add(rec.FaultBegan(1, "pause-guests", "pause-guests a", FaultImpact.LASTING, absent=("a",)))
+    paused_s = run.now_s
+    run.serve(30)
+    if leader_from:
+        run.add(rec.LeadersObserved(("b",)))
+    run.add(rec.ApplicationWrite(endpoints[-1], run.now_s, 2))
+    run.add(rec.RemainingMembersRead(("a",), paused_s, shown, {}))
+    run.add(rec.FaultEnded(1))
+    run.serve(1)
+    run.add(rec.ApplicationWrite(endpoints[-1], run.now_s, 3))
+    run.add(rec.ApplicationRead(run.now_s, dict.fromkeys(endpoints, (1, 2, 3)), {}))
+    return run
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "leader_from", "shown", "outcome"),
+    [
+        (("a", "b"), "is_leader", {"b": (1,)}, None),
+        (("a", "b"), "is_leader", {"b": (2,)}, "failed"),
+        (("shop",), "the floating address", {"shop": (1, 2)}, None),
+        (("shop",), "the floating address", {"shop": (2,)}, "failed"),
+        (("a", "b"), "", {"b": (2,)}, "inconclusive"),
+        (("a", "b"), "is_leader", {}, None),
+    ],
+)
+def test_value_that_only_an_absent_member_has_does_not_pass(
+    endpoints: tuple[str, ...], leader_from: str, shown: dict[str, tuple[int, ...]], outcome: str | None
+) -> None:
+    assert without_replicas(endpoints, leader_from, shown).problems().get(KEEPS_WRITES) == outcome
+
+
+def test_report_names_the_leader_that_served_without_a_value() -> None:
+    verdict = judge(without_replicas(("a", "b"), "is_leader", {"b": (2,)}).end())
+    assert "in the absence of a, the leader b served without 1 acknowledged value" in verdict.problems[0].text
+    assert "1 acknowledged by a before pause-guests a" in "\n".join(context_lines(verdict))
+
+
+def watched_application() -> ImaginedRun:
+    run = ImaginedRun(Criteria(watch=True))
     run.add(rec.ApplicationBegan(("a",), ("a",), ("a",)))
+    return run
+
+
+def check_of_outage(run: ImaginedRun, seconds: float, error: str = "refused") -> CheckResult:
+    """End a run with an outage of its application, and return the check of outages."""
     run.add(rec.ApplicationWriting(is_on=True))
-    run.serve(7)
     run.add(rec.ApplicationWrite("a", run.now_s, 1))
-    text = next(check.text for check in judge(run.end()).checks if check.name == ACCOUNTED)
-    assert "no gap lacks a fault" not in text
-    assert "the application's" in text
+    run.serve(seconds)
+    if error:
+        run.add(rec.ApplicationWrite("a", run.now_s, 2, error))
+    run.add(rec.ApplicationWrite("a", run.now_s, 3))
+    return next(check for check in judge(run.end()).checks if check.name == ACCOUNTED)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "error", "is_busy", "outcome"),
+    [
+        (4, "refused", False, PASSED),
+        (43, "refused", False, FAILED),
+        (43, "refused", True, INCONCLUSIVE),
+        (15, "", False, FAILED),
+        (15, "", True, PASSED),
+    ],
+)
+def test_outage_of_the_application_needs_a_cause(seconds: int, error: str, is_busy: bool, outcome: object) -> None:
+    run = watched_application()
+    if is_busy:
+        run.add(rec.MachineBusy(since_s=run.now_s - 1))
+    check = check_of_outage(run, seconds, error)
+    assert check.outcome is outcome
+    assert f"the application was down for {seconds}" in check.text
+
+
+@pytest.mark.parametrize(
+    ("impact", "delay_s", "outcome"),
+    [(FaultImpact.LASTING, 100, PASSED), (FaultImpact.LASTING, 140, FAILED), (FaultImpact.NONE, 10, FAILED)],
+)
+def test_outage_of_the_application_may_follow_a_harmful_fault_closely(
+    impact: FaultImpact, delay_s: int, outcome: object
+) -> None:
+    run = watched_application()
+    run.inject(impact)
+    run.repair()
+    run.serve(delay_s)
+    assert check_of_outage(run, 43).outcome is outcome
+
+
+@pytest.mark.parametrize(("is_real", "outcome"), [(True, PASSED), (False, FAILED)])
+def test_only_the_pause_of_a_real_vm_accounts_for_an_outage_in_the_guests(is_real: bool, outcome: object) -> None:
+    run = watched_application()
+    run.condition = replace(run.condition, is_real=is_real)
+    run.observe()
+    run.inject(FaultImpact.LASTING, client="D1")
+    assert check_of_outage(run, 43).outcome is outcome
+
+
+@pytest.mark.parametrize(("seconds", "outcome"), [(8, None), (35, "failed")])
+def test_floating_address_without_a_holder_needs_a_cause(seconds: int, outcome: str | None) -> None:
+    run = ImaginedRun(Criteria(watch=True))
+    run.add(rec.FloatingAddressObserved("shop", ("D1",)))
+    run.add(rec.FloatingAddressObserved("shop", ()))
+    run.serve(seconds)
+    run.add(rec.FloatingAddressObserved("shop", ("D1",)))
+    assert run.problems().get(ACCOUNTED) == outcome
