@@ -72,9 +72,8 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         """Inject a fault into a VM on this node. Another node may only pass on the emulated virus."""
         if (caller := guard.caller()) is not None and caller.node and request.how != CAUGHT:
             await guard.refuse(context, "a node may not inject faults")
-        if request.how not in (*FAULTS, CAUGHT, HALT, KillApplications.NAME) and not SERVICE_FAULT.fullmatch(
-            request.how
-        ):
+        is_part_of_other_fault = request.how in (CAUGHT, HALT, KillApplications.NAME)
+        if not (request.how in FAULTS or is_part_of_other_fault or SERVICE_FAULT.fullmatch(request.how)):
             text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(FAULTS)}, service:NAME"
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, text)
         if reason := self._why_no_effect(request.group, request.how):

@@ -423,7 +423,7 @@ class ApplicationClient:
         return is_served and self.timeline.findings[-1].is_sound and not self.timeline.lost
 
     async def check_without(self, absent: Sequence[str], before_s: float) -> bool:
-        """Read the endpoints that serve while some members are absent. The writes go on.
+        """Read the endpoints that serve while some members are absent. The writes continue.
 
         Return False if they keep lacking a value that was acknowledged by `before_s`.
         """

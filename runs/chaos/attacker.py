@@ -342,8 +342,8 @@ class Attacker:
         if self._application is None or not absent or self._stop.is_set():
             return
         began_s = self._clock.now_s()
-        if not await self._application.check_without(list(dict.fromkeys(absent)), active[0].injected_s):
-            self._schedule.omitted.append(f"the read during {active[0].attack}")
+        if not await self._application.check_without(list(dict.fromkeys(absent)), active[-1].injected_s):
+            self._schedule.omitted.append(f"the read during {active[-1].attack}")
         self._schedule.wait(self._clock.now_s() - began_s)
 
     async def until_failed_over(self) -> bool:

@@ -93,7 +93,8 @@ def never_killed(attacks: Sequence[Attack]) -> list[str]:
 def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:
     """Return a round for each kind and aim among `attacks`, the most revealing first, and then one for each other kind.
 
-    One random member stands for all members. But if the leader is unknown, each member takes its place in turn.
+    One random member stands for all members. But each is split off or paused, since the others may need just that
+    one. If the leader is unknown, each member takes its place in turn.
     """
     rng = random.Random(seed)
     chosen: list[Attack] = []
@@ -107,6 +108,10 @@ def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:
             chosen += on_members if kind == _POWER_CUT or on_members[0] not in chosen else []
         elif aim == LEADER and kind in (_SPLIT, _PAUSE):
             chosen += rng.sample(on_members, len(on_members))
+        elif aim == _MEMBER and kind == _PAUSE:
+            absent = {attack.target for attack in chosen if attack.kind in (_SPLIT, _PAUSE)}
+            untried = [attack for attack in on_members if attack.target not in absent]
+            chosen += rng.sample(untried, len(untried))
         elif aim == _MEMBER and on_members and not any(attack in chosen for attack in on_members):
             chosen.append(rng.choice(on_members))
     if cuts := [attack for attack in chosen if attack.kind == _POWER_CUT]:

@@ -18,6 +18,7 @@ KEEPS_WRITES: Final = "application: no acknowledged write is lost"
 AGREES: Final = "application: its members agree"
 SERVES: Final = "application: it serves again"
 FAILS_OVER: Final = "application: its leadership moves"
+SPARES_MEMBERS: Final = "application: it serves without each member"
 ONE_HOLDER: Final = "application: one guest answers for a floating address"
 ANNOUNCED: Final = "application: a floating address is announced when it moves"
 MAX_LEADERS_NAMED: Final = 6
@@ -31,7 +32,13 @@ def check_application(timeline: RunTimeline, application: ApplicationTimeline) -
         yield _check_agreement(application)
     yield _check_service(timeline, application)
     if len(application.began.members) > 1:
-        yield _check_leadership(timeline, application)
+        # An election after a power cut or a restart of the leader is no failover, so only lasting faults count.
+        faults = [fault for fault in timeline.faults.values() if fault.began.absent and not fault.no_effect]
+        has_one_leader = all(len(application.leaders_at(fault.began.at_s)) == 1 for fault in faults)
+        source = application.began.leader_from if has_one_leader else ""
+        yield _check_leadership(application, faults, source)
+        if source:  # otherwise the last check has taken each member for the leader
+            yield _check_each_member(application, faults)
 
 
 def _when(timeline: RunTimeline, write: ApplicationWrite, read_s: float) -> str:
@@ -138,11 +145,23 @@ def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> C
     return CheckResult(SERVES, PASSED, f"it was down for {total} in all, and for {longest} at most")
 
 
-def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
-    # An election after a power cut or a restart of the leader is no failover, so only lasting faults count.
-    faults = [fault for fault in timeline.faults.values() if fault.began.absent and not fault.no_effect]
-    has_one_leader = all(len(application.leaders_at(fault.began.at_s)) == 1 for fault in faults)
-    source = application.began.leader_from if has_one_leader else ""
+def _check_each_member(application: ApplicationTimeline, faults: Sequence[FaultPeriod]) -> CheckResult:
+    """Pass if no member is a single point of failure, as a fixed synchronous standby would be."""
+    for fault in faults:
+        if not _hits_leader(application, fault) and not application.is_served_within(_second_half(fault)):
+            text = f"no write was acknowledged in the second half of {fault.began.text}, which spared the leader"
+            remedy = f"let it serve without {listed(fault.began.absent)}, or raise --hold above the time for that"
+            return CheckResult(SPARES_MEMBERS, INCONCLUSIVE, text, remedy)
+    served = [fault for fault in faults if application.is_served_within(_second_half(fault), fault.began.absent)]
+    spared = _absent_in(served)
+    if untried := [member for member in application.began.members if member not in spared]:
+        text = f"it was not seen to serve without {listed(untried)}"
+        return CheckResult(SPARES_MEMBERS, NOT_CHECKED, text, "pause each member, as a whole covering set does")
+    return CheckResult(SPARES_MEMBERS, PASSED, listed(application.began.members))
+
+
+def _check_leadership(application: ApplicationTimeline, faults: Sequence[FaultPeriod], source: str) -> CheckResult:
+    """Pass if another member has taken over during lasting `faults`. `source` says how the leader is known, if so."""
     if source:
         faults = [fault for fault in faults if _hits_leader(application, fault)]
     for fault in faults:

@@ -267,7 +267,7 @@ class ApplicationRead(_Record):
 class RemainingMembersRead(_Record):
     """The values of this run at the endpoints that serve while the members in `absent` are paused or separated.
 
-    They should have each value that was acknowledged by `before_s`, when that fault was in force. The writes go on.
+    They should have each value that was acknowledged by `before_s`, when that fault was in force. The writes continue.
     """
 
     absent: tuple[str, ...]

@@ -27,6 +27,13 @@ def test_each_member_stands_in_for_an_unknown_leader() -> None:
     assert set(covering_set("abc", knows_leader=False)[1:4]) == {("split-guests", member) for member in "abc"}
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_each_member_is_absent_once_even_if_the_leader_is_known(seed: int) -> None:
+    found = covering_set("abcd", knows_leader=True, seed=seed)
+    absent = [target for kind, target in found if kind in ("split-guests", "pause-guests") and len(target) == 1]
+    assert sorted(absent) == list("abcd")
+
+
 def test_single_guest_loses_power_four_times_and_is_never_split() -> None:
     kinds = [kind for kind, _ in covering_set("a", knows_leader=False)]
     assert kinds == ["power-cut", "pause-guests", "kill-app", "power-cut", "power-cut", "power-cut"]

@@ -259,7 +259,7 @@ def test_each_floating_address_with_the_port_is_an_endpoint() -> None:
 
 
 @pytest.mark.parametrize("is_replicated", [True, False])
-async def test_remaining_member_is_read_while_the_writes_go_on(tmp_path: Path, is_replicated: bool) -> None:
+async def test_remaining_member_is_read_while_the_writes_continue(tmp_path: Path, is_replicated: bool) -> None:
     async with started(write_client(tmp_path, REPLICATED)) as application:
         assert await application.until_acknowledged()
         before_s = time.monotonic()

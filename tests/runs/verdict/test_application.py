@@ -7,7 +7,7 @@ from model.scenario.faults import FaultImpact
 from model.values import replace
 from orchestrator.chaos import html_report
 from runs.verdict import records as rec
-from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from runs.verdict.application import AGREES, ANNOUNCED, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES, SPARES_MEMBERS
 from runs.verdict.application_timeline import ApplicationTimeline
 from runs.verdict.availability import ACCOUNTED, DOWNTIME, check_downtime
 from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
@@ -323,6 +323,19 @@ def test_floating_address_must_be_announced_when_it_moves(is_unannounced: bool) 
     run.add(rec.FloatingAddressObserved("service", ("a",)))
     run.add(rec.FloatingAddressObserved("service", ("b",), is_unannounced))
     assert (ANNOUNCED in run.problems()) == is_unannounced
+
+
+@pytest.mark.parametrize(("serves", "outcome"), [(None, NOT_CHECKED), (True, PASSED), (False, INCONCLUSIVE)])
+def test_application_must_serve_without_a_follower(serves: bool | None, outcome: object) -> None:
+    run = ApplicationRun()
+    run.add(rec.LeadersObserved(("a",)))
+    if serves is not None:
+        run.add(rec.FaultBegan(2, "pause-guests", "pause-guests b", FaultImpact.LASTING, absent=("b",)))
+        run.serve(40)
+        run.write(7, "" if serves else "waiting for the standby")
+        run.add(rec.FaultEnded(2))
+    outcomes = {check.name: check.outcome for check in judge(run.end()).checks}
+    assert (outcomes[SPARES_MEMBERS], outcomes[FAILS_OVER]) == (outcome, PASSED)
 
 
 def without_replicas(endpoints: tuple[str, ...], leader_from: str, shown: dict[str, tuple[int, ...]]) -> ImaginedRun:
