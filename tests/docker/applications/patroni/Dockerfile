@@ -5,6 +5,9 @@ RUN for file in /etc/apt/sources.list /etc/apt/sources.list.d/*; do \
     done
 RUN apt-get update && apt-get install -y --no-install-recommends 'patroni=3.0.2-*' python3-etcd postgresql-15 etcd-server \
     && rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/*/libz3* /var/lib/postgresql/15
+# With Debian's psutil, Patroni can lose track of PostgreSQL once the clock has jumped after a pause (see findings/).
+RUN pip install --no-cache-dir --target /opt/psutil psutil==7.2.2
+ENV PYTHONPATH=/opt/psutil
 COPY patroni.yml start.sh /
 USER postgres
 ENV PATH=/usr/lib/postgresql/15/bin:/usr/bin
