@@ -425,7 +425,7 @@ class ApplicationClient:
     async def check_without(self, absent: Sequence[str], before_s: float) -> bool:
         """Read the endpoints that serve while some members are absent. The writes continue.
 
-        Return False if they keep lacking a value that was acknowledged by `before_s`.
+        Return False if they cannot be read, or keep lacking a value that was acknowledged by `before_s`.
         """
         serving = sorted(self.timeline.endpoints_serving_since(before_s).difference(absent))
         if not serving or self.is_broken:
@@ -441,10 +441,7 @@ class ApplicationClient:
             for process in readers.values():
                 await process.close()
         self._add(read)
-        if not read.values:
-            errors = summarize(list(read.errors.values()), limit=1)
-            self._note(f"the application took writes without {listed(absent)}, but could not be read then ({errors})")
-        return not self.timeline.remaining_findings[-1].missing
+        return bool(read.values) and not self.timeline.remaining_findings[-1].missing
 
     async def _read_remaining(
         self, readers: Mapping[str, ClientProcess], absent: tuple[str, ...], before_s: float

@@ -96,7 +96,21 @@ def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> Ch
     if doubtful := next((finding for finding in application.remaining_findings if finding.missing), None):
         text = f"{_describe_missing(doubtful)}, so the lasting loss of a member may lose writes"
         return CheckResult(KEEPS_WRITES, INCONCLUSIVE, text, "acknowledge a write only once it is replicated")
+    if unread := next((found.read for found in application.remaining_findings if _is_unread(application, found)), None):
+        errors = summarize(list(unread.errors.values()), limit=1)
+        text = f"it took writes without {listed(unread.absent)}, but could not be read then ({errors})"
+        return CheckResult(KEEPS_WRITES, INCONCLUSIVE, text, "check that the remaining members have all values")
     return CheckResult(KEEPS_WRITES, PASSED, f"read back {writes} from {listed(list(last.read.values))}")
+
+
+def _is_unread(application: ApplicationTimeline, finding: RemainingFinding) -> bool:
+    """Return True if the remaining members kept taking writes, but showed no values.
+
+    Members that have stopped altogether, as the loser of a split should, claim to have nothing.
+    """
+    read = finding.read
+    second_half = Gap((read.before_s + read.at_s) / 2, read.at_s)
+    return not read.values and application.is_served_within(second_half, read.absent)
 
 
 def _describe_missing(finding: RemainingFinding) -> str:

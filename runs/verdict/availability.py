@@ -379,6 +379,7 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
         if is_harmless or fault.refused or not timeline.can_cause(began, client, gap):
             continue
+        periods += [Gap(at_s - NOTICE_S, at_s + allowed_s) for at_s in timeline.preemptions_s(began, client, gap)]
         reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
         is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s
         if began.impact is FaultImpact.LASTING:

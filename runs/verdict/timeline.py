@@ -127,6 +127,7 @@ class RunTimeline:
         self.changes = 0
         """The number of facts, without the `_ROUTINE_FACTS`."""
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
+        self._preemptions_s: defaultdict[str, set[float]] = defaultdict(set)
         self._planned_moves: set[tuple[str, int]] = set()  # the group, and its new fencing token
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
@@ -226,6 +227,7 @@ class RunTimeline:
 
     def _fact(self, record: rec.FactLogged) -> None:
         fact = record.fact
+        at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
         if fact.kind not in _ROUTINE_FACTS:
             self.changes += 1
         if fact.kind == "GROUP_ASSIGNED" and fact.code == FactCode.PLANNED_MOVE:
@@ -235,8 +237,9 @@ class RunTimeline:
         if fact.kind == "DRAIN_FAILED" and record.at_s > self.begin_s:
             self.has_failed_drain = True
         if fact.kind == "VM_ONLINE":
-            at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
+        if fact.kind == "GROUP_PREEMPTED":
+            self._preemptions_s[fact.about["group"]].add(at_s)
         if record.cluster == rec.HOSTS and fact.code == FactCode.RESET:
             self.resets.add((fact.about["group"], fact.about["fencing_token"]))
         if record.cluster == rec.HOSTS and fact.kind == "NODE_LEAVING":
@@ -462,9 +465,11 @@ class RunTimeline:
     def can_affect(self, fault: rec.FaultBegan, client: str) -> bool:
         """Return False if a fault is confined to another group, or to a LUN that the client's group does not need.
 
-        One real VM may need another, as a web server needs its database.
+        One real VM may need another, as a web server needs its database, but not one that is away for the whole run.
         """
         if fault.client not in ("", client):
+            if fault.is_earlier and self.faults[fault.fault].repaired_s == math.inf:
+                return False
             return self._is_in_guests(fault.client) and self._is_in_guests(client)
         if fault.lun is None or self._may_need_other_vms(client):
             return True
@@ -483,7 +488,12 @@ class RunTimeline:
         return hosts is None or client not in hosts.used_luns or self.clients[client].kind is not rec.ClientKind.WRITER
 
     def can_cause(self, fault: rec.FaultBegan, client: str, gap: Gap) -> bool:
-        """Return True if a fault `can_affect` a client, unless it has hit a host on which the gap did not depend."""
+        """Return True if a fault `can_affect` a client, unless it has hit a host on which the gap did not depend.
+
+        A fault of any group or host can also cause a gap by a preemption.
+        """
+        if self.preemptions_s(fault, client, gap):
+            return True
         if not self.can_affect(fault, client):
             return False
         if fault.scope is None or self._may_need_other_vms(client):
@@ -497,6 +507,12 @@ class RunTimeline:
         if any(fault.scope.host in condition.coordinators for condition in conditions):
             return True
         return gap == self.clients[client].open_gap or self._has_needed_cluster(client, around)
+
+    def preemptions_s(self, fault: rec.FaultBegan, client: str, gap: Gap) -> list[float]:
+        """Return when a group had to make room for another, in a gap and before the lab had recovered from a fault."""
+        since_s = max(gap.begin_s, fault.at_s) - NOTICE_S
+        until_s = min(gap.end_s, self.faults[fault.fault].recovered_s)
+        return [at_s for at_s in self._preemptions_s.get(client, ()) if since_s <= at_s <= until_s]
 
     def _has_needed_cluster(self, client: str, period: Gap) -> bool:
         """Return True if a group of the hosts has waited for a decision or for quorum, which any host can delay."""

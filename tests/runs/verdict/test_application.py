@@ -367,13 +367,28 @@ def without_replicas(endpoints: tuple[str, ...], leader_from: str, shown: dict[s
         (("shop",), "the floating address", {"shop": (1, 2)}, None),
         (("shop",), "the floating address", {"shop": (2,)}, "failed"),
         (("a", "b"), "", {"b": (2,)}, "inconclusive"),
-        (("a", "b"), "is_leader", {}, None),
+        (("a", "b"), "is_leader", {}, "inconclusive"),
     ],
 )
 def test_value_that_only_an_absent_member_has_does_not_pass(
     endpoints: tuple[str, ...], leader_from: str, shown: dict[str, tuple[int, ...]], outcome: str | None
 ) -> None:
     assert without_replicas(endpoints, leader_from, shown).problems().get(KEEPS_WRITES) == outcome
+
+
+def test_member_that_has_stopped_after_a_split_need_not_be_read() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b")))
+    run.add(rec.FaultBegan(1, "split-guests", "split-guests a", FaultImpact.LASTING, absent=("a",)))
+    split_s = run.now_s
+    run.add(rec.ApplicationWrite("b", run.now_s + 0.001, 1))
+    run.serve(30)
+    run.add(rec.ApplicationWrite("a", run.now_s, 2))
+    run.add(rec.RemainingMembersRead(("a",), split_s, {}, {"b": "refused"}))
+    run.add(rec.FaultEnded(1))
+    run.serve(1)
+    run.add(rec.ApplicationRead(run.now_s, {"a": (1, 2), "b": (1, 2)}, {}))
+    assert KEEPS_WRITES not in run.problems()
 
 
 def test_report_names_the_leader_that_served_without_a_value() -> None:
@@ -439,6 +454,14 @@ def test_only_the_pause_of_a_real_vm_accounts_for_an_outage_in_the_guests(is_rea
     run.observe()
     run.inject(FaultImpact.LASTING, client="D1")
     assert check_of_outage(run, 43).outcome is outcome
+
+
+def test_vm_that_is_paused_throughout_accounts_for_no_outage_in_the_guests() -> None:
+    run = watched_application()
+    run.condition = replace(run.condition, is_real=True)
+    run.observe()
+    run.add(rec.FaultBegan(1, "pause-guests", "pause-guests D1", FaultImpact.LASTING, "D1", is_earlier=True))
+    assert check_of_outage(run, 43).outcome is FAILED
 
 
 @pytest.mark.parametrize(("seconds", "outcome"), [(8, None), (35, "failed")])

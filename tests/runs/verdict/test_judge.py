@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from model.cluster.vocabulary import NodeId
+from model.history.recorded import RecordedFact
 from model.scenario.criteria import Criteria
 from model.scenario.faults import FaultImpact
 from model.values import replace
@@ -166,6 +168,27 @@ def test_fault_accounts_only_for_the_outage_that_it_can_cause(
     run.inject(impact, client=client)
     run.down(down_s)
     run.repair()
+    assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
+
+
+@pytest.mark.parametrize(
+    ("preempted", "has_fault", "down_s", "fails"),
+    [("D1", True, 6, False), ("D3", True, 6, True), ("D1", False, 6, True), ("D1", True, 2 * ALLOWED_S, True)],
+)
+def test_crash_of_a_vm_accounts_for_the_move_of_one_that_it_preempts(
+    preempted: str, has_fault: bool, down_s: float, fails: bool
+) -> None:
+    run = after_a_failover()
+    if has_fault:
+        run.inject(client="D2")
+    run.serve(2 * ALLOWED_S)  # D2 first restarts on its own host
+    wall_us = round((run.now_s - run.records[0].at_s) * 1e6)
+    fact = RecordedFact(NodeId(1), 1, wall_us, 0, "GROUP_PREEMPTED", "", "", about={"group": preempted})
+    run.add(rec.FactLogged(rec.HOSTS, "HV1", fact))
+    run.down(down_s)
+    run.serve()
+    if has_fault:
+        run.repair()
     assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
 
 
