@@ -70,9 +70,11 @@ def why_programs_are_untried(running: LabForm) -> str:
 def why_storage_loss_is_untried(running: LabForm) -> str:
     """Return why a run cannot cut a group that needs it from the array, or ""."""
     untried = "so the run cannot show that it survives when its host loses the array"
-    for group in _stopped_groups(running).get(running.lab.name, ()):
-        if group.clustered and forbids_failover(group.policy, running.lab.properties):
-            return f"{group.name} is offline and its policy forbids a failover, {untried}"
+    stopped = _stopped_groups(running)
+    for cluster in (running.lab, *running.lab.nested):
+        for group in stopped.get(cluster.name, ()):
+            if group.clustered and forbids_failover(group.policy, cluster.properties):
+                return f"{group.name} is offline and its policy forbids a failover, {untried}"
     return ""
 
 

@@ -29,6 +29,7 @@ from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState
 from model.history.facts import Fact, FactKind
 from node.core.database.records import Group
+from node.core.leader.waits import SOON
 from node.core.leader.waits import TIMER as PLAN_TIMER
 from node.core.owner.groups import ALIVE_TIMER
 from node.core.placement.placement import Candidates
@@ -293,10 +294,11 @@ def _tries_again_soon(leader: Machine, groups: Sequence[Group], probe: ClusterPr
     if plan_at is not None and plan_at <= probe.world.now + HORIZON_US:
         return True
     now = leader.clock()
+    planned_at = max(SOON, now - QUIET_DELAYS * leader.timing.delay)  # a wait can end between two plans
     for group in groups:
         if waiting := leader.core.group_planner.waits.of(group):
             retry_at = waiting[1]
-            if retry_at is not None and now < retry_at <= now + HORIZON_US:
+            if retry_at is not None and planned_at < retry_at <= now + HORIZON_US:
                 return True
     return False
 

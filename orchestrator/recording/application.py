@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import statistics
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -54,7 +54,7 @@ class ApplicationTiming:
         start_s: How long the application may take to accept the first write.
         reader_s: How long to wait at the start for a member that does not answer reads.
         recovery_s: How long it may take to acknowledge a write, or to answer a read, after a fault.
-        after_s: How long the writes continue after that. A deposed leader may still accept some, and an application
+        after_s: How long the writes continue after both. A deposed leader may still accept some, and an application
             that has recovered may fail again.
         agree_s: How long the members may disagree.
         missing_s: How long a value must be missing on all members to count as lost.
@@ -409,18 +409,47 @@ class ApplicationClient:
     async def check(self) -> bool:
         """Wait until the application serves again, stop the writes, and read. Return True if all is well."""
         is_served = await self.until_acknowledged()
+        is_readable = is_served and await self._until_readable()
         if is_served:
             await asyncio.sleep(self.timing.after_s)
             is_served = await self.until_acknowledged()  # the writes must not stop in the middle of another outage
         await self._pause(gave_up=not is_served and not self.is_broken)
         if self.is_broken:
             return False
+        unreadable_s = self.timing.recovery_s if is_served and is_readable else self.timing.reader_s
         try:
-            self._add(await self._read_until_settled(self.timing.recovery_s if is_served else self.timing.reader_s))
+            self._add(await self._read_until_settled(unreadable_s))
         except ClientBroken as broken:
             self._broke(broken)
             return False
         return is_served and self.timeline.findings[-1].is_sound and not self.timeline.lost
+
+    async def _until_readable(self) -> bool:
+        """Wait while the writes continue, since a member's return can cause an outage. Return False on timeout."""
+        endpoints = self.timeline.began.readers
+        if len(endpoints) == 1:
+            return True
+        began_s = time.monotonic()
+        async with self._separate_readers(endpoints) as readers:
+            with waiting_for("every member to answer a read") as wait:
+                while errors := (await self._read(began_s, readers)).errors:
+                    if time.monotonic() - began_s >= self.timing.recovery_s:
+                        return False
+                    wait.reason = f"not yet: {listed(list(errors))}"
+                    await asyncio.sleep(self.timing.retry_s)
+        return not self.is_broken
+
+    @contextlib.asynccontextmanager
+    async def _separate_readers(self, endpoints: Iterable[str]) -> AsyncIterator[dict[str, ClientProcess]]:
+        """Yield new processes, since a long read in a writer's would look like an outage. Handles ClientBroken."""
+        readers = {endpoint: ClientProcess(self._command, self._variables) for endpoint in endpoints}
+        try:
+            yield readers
+        except ClientBroken as broken:
+            self._broke(broken)
+        finally:
+            for process in readers.values():
+                await process.close()
 
     async def check_without(self, absent: Sequence[str], before_s: float) -> bool:
         """Read the endpoints that serve while some members are absent. The writes continue.
@@ -430,18 +459,12 @@ class ApplicationClient:
         serving = sorted(self.timeline.endpoints_serving_since(before_s).difference(absent))
         if not serving or self.is_broken:
             return True
-        # A long read in a writer's process would look like an outage.
-        readers = {endpoint: ClientProcess(self._command, self._variables) for endpoint in serving}
-        try:
-            read = await self._read_remaining(readers, tuple(absent), before_s)
-        except ClientBroken as broken:
-            self._broke(broken)
+        async with self._separate_readers(serving) as readers:
+            self._add(await self._read_remaining(readers, tuple(absent), before_s))
+        if self.is_broken:
             return True
-        finally:
-            for process in readers.values():
-                await process.close()
-        self._add(read)
-        return bool(read.values) and not self.timeline.remaining_findings[-1].missing
+        finding = self.timeline.remaining_findings[-1]
+        return bool(finding.read.values) and not finding.missing
 
     async def _read_remaining(
         self, readers: Mapping[str, ClientProcess], absent: tuple[str, ...], before_s: float

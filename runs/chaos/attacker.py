@@ -281,8 +281,8 @@ class Attacker:
         return aimed_at_vms(attack, candidates, state.cluster, aim)
 
     async def _aimed_at_group(self, attack: Attack, name: str) -> tuple[Attack, ...]:
-        """Return the same attack on a group's present host, or none if the lab need not survive that."""
-        cluster = await self._until_moves_end(self._clusters[HOSTS])  # the last repair may have begun a failback
+        """Return the same attack on a group's present node, or none if the lab need not survive that."""
+        cluster = await self._until_moves_end(self._clusters[attack.cluster])  # a repair may have begun a failback
         group = cluster.group(name)
         if group is None:
             return ()
@@ -332,6 +332,7 @@ class Attacker:
             if self._has_harmed_application:
                 self._recorder.say("  the application has a problem, so no further fault follows")
                 return
+            self._application.resume()  # a guest that is still booting can cause an outage or a loss when it returns
         await self.recover(active[0].fault)
 
     async def _check_remaining_members(self, active: Sequence[_ActiveAttack]) -> None:

@@ -139,9 +139,9 @@ def possible_attacks(clusters: Sequence[ClusterView]) -> list[Attack]:
         found += [_on_hosts(fault, hosts, nested) for fault in faults]
     found += _maintenance(hosts, 0)
     for number, cluster in enumerate(nested, 1):
-        # A guest node's other faults are those of its VM and its host.
+        # A guest node has its own sessions with the array. Its other faults are those of its VM and its host.
         for fault in CutLinks.for_chaos(cluster.definition):
-            if fault.category == "cut-route":
+            if fault.category in ("cut-route", "cut-array"):
                 loss = fault.takes_away(cluster.definition)
                 found.append(_with_rivals(Attack(fault, loss, _risk(cluster, loss), number), cluster))
         found += _maintenance(cluster, number)
@@ -276,17 +276,17 @@ def kill_round(attacks: Sequence[Attack], target: str) -> AttackRound:
     return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
 
 
-def storage_rounds(attacks: Sequence[Attack], cluster: ClusterView) -> list[AttackRound]:
-    """Return a cut from the array for the host of each group that never fails over after a failure of its own.
+def storage_rounds(attacks: Sequence[Attack], clusters: Sequence[ClusterView]) -> Iterator[AttackRound]:
+    """Yield a cut from the array for the node of each group that never fails over after a failure of its own.
 
     Such a group survives only if it is moved before its disk times out, which no assessment covers.
     """
-    cut = next((attack for attack in attacks if attack.kind == "cut-array" and not attack.risk), None)
-    if cut is None:
-        return []
-    groups = [group for group in cluster.groups if group.desired_online and group.clustered]
-    staying = [group.name for group in groups if forbids_failover(group.policy, cluster.properties)]
-    return [AttackRound((cut,), pause=2.0, brief=False, aim=None, group=name) for name in staying]
+    cuts = {attack.cluster: attack for attack in attacks if attack.kind == "cut-array" and not attack.risk}
+    for number, cut in cuts.items():
+        cluster = clusters[number]
+        for group in cluster.groups:
+            if group.desired_online and group.clustered and forbids_failover(group.policy, cluster.properties):
+                yield AttackRound((cut,), pause=2.0, brief=False, aim=None, group=group.name)
 
 
 def hosts_with(clusters: Sequence[ClusterView], matches: Callable[[ResourceDefinition], bool]) -> set[str]:

@@ -151,14 +151,12 @@ async def play(
         await attacker.run_singly([kill_round(possible, host) for host in crashed], fails_back=fails_back)
         domains = _domains_to_crash(survivable, start, recorder)
         await _crash_domains(attacker, clusters, possible, domains, fails_back=fails_back)
-        await attacker.run_singly(storage_rounds(attacks, hosts), fails_back=fails_back)
+        await attacker.run_singly(storage_rounds(attacks, start), fails_back=fails_back)
     else:
         recorder.history.add(FaultsChosen(at_s=recorder.clock.now_s()))
         if plan.judged_criteria().require_failover:
             first_kill.append(opening_round(matching, hosts))
-    covering = [] if design is not None else _covering_set(plan, attacks, recorder)
-    if covering:
-        recorder.history.add(FaultsPlanned(len(first_kill) + len(covering), at_s=recorder.clock.now_s()))
+    covering = [] if design is not None else _covering_set(plan, attacks, first_kill, recorder)
     rounds, seconds = _rounds(plan, attacks, covering)
     if attacker.may_continue:
         async with thresholds.relaxed(clusters, recorder, schedule):
@@ -253,13 +251,18 @@ async def _crash_domains(
             await attacker.run_singly([kill_round(attacks, domain)], fails_back=fails_back)
 
 
-def _covering_set(plan: ChaosPlan, attacks: Sequence[Attack], recorder: Recorder) -> list[AttackRound]:
-    """Return and announce the rounds that a run against guests must play. A run against hosts has none."""
+def _covering_set(
+    plan: ChaosPlan, attacks: Sequence[Attack], opening: Sequence[AttackRound], recorder: Recorder
+) -> list[AttackRound]:
+    """Return and announce the rounds that a run against guests must play after `opening`. Others have none."""
     if not plan.criteria.client and any(attack.kind not in GUEST_KINDS for attack in attacks):
         return []
     covering = covering_rounds(attacks, plan.seed)
-    minutes = math.ceil(estimate_s(covering, plan.hold_s or DEFAULT_HOLD_S) / 60)
-    recorder.say(f"a covering set has {count(len(covering), 'fault')}, and takes about {minutes} min")
+    planned = [*opening, *covering]
+    if covering:
+        recorder.history.add(FaultsPlanned(len(planned), at_s=recorder.clock.now_s()))
+    minutes = math.ceil(estimate_s(planned, plan.hold_s or DEFAULT_HOLD_S) / 60)
+    recorder.say(f"a covering set has {count(len(planned), 'fault')}, and takes about {minutes} min")
     if not plan.kinds and all(attack.kind != KillApplications.NAME for attack in attacks):
         recorder.note("the application was never killed, which needs images from `hvc vhd build` without --system")
     elif not plan.kinds and not plan.targets and (spared := never_killed(attacks)):

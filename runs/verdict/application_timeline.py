@@ -80,6 +80,7 @@ class ApplicationTimeline:
         self.leaders: list[rec.LeadersObserved] = []
         self.gaps: list[Gap] = []
         self.open_gap: Gap | None = None
+        self._switches: list[rec.ApplicationWriting] = []
         self._last_sent_s = -math.inf  # of an acknowledged write
         self._served_s: float | None = None  # while writing, the time of the last acknowledgement or of the start
 
@@ -87,6 +88,7 @@ class ApplicationTimeline:
         """Process the next record."""
         match record:
             case rec.ApplicationWriting():
+                self._switches.append(record)
                 self.open_gap = self._end_gap(record.at_s) or self.open_gap
                 self._served_s = record.at_s if record.is_on else None
                 self.has_given_up |= record.gave_up
@@ -169,6 +171,11 @@ class ApplicationTimeline:
     def is_served_since(self, since_s: float) -> bool:
         """Return True if a write that was sent after this time has been acknowledged."""
         return self._last_sent_s > since_s
+
+    def was_stopped_at(self, at_s: float) -> bool:
+        """Return True if the writes had been stopped at this time, as they are for a read."""
+        earlier = [switch for switch in self._switches if switch.at_s <= at_s]
+        return bool(earlier) and not earlier[-1].is_on
 
     def leaders_at(self, at_s: float) -> set[str]:
         """Return the members that led at this time or, if none did, the last that have led."""

@@ -11,11 +11,12 @@ from enum import Enum, auto
 from typing import Final
 
 from .gaps import ClientStats, Gap
-from .records import ClusterObserved, GroupCondition
+from .records import HOSTS, ClusterObserved, GroupCondition
 
 OBSTACLE_S: Final = 2.0
 """An obstacle that lasts this long is more than a step of a failover."""
 NO_QUORUM: Final = "the cluster has lost quorum"
+NO_GUEST_QUORUM: Final = "a guest cluster has lost quorum"
 FROZEN: Final = "is frozen"
 """How `ClusterObserved.lost` describes a host whose VMs continue when it is thawed."""
 
@@ -131,8 +132,9 @@ class FailoverTracker:
             self.blocked.append(Gap(seen.at_s, math.inf))
         elif was_blocked and not is_blocked:
             self.blocked[-1] = Gap(self.blocked[-1].begin_s, seen.at_s)
-        if is_blocked and (seen.blocked or NO_QUORUM) not in self.waivers:
-            self.waivers.append(seen.blocked or NO_QUORUM)
+        waiver = seen.blocked or (NO_QUORUM if seen.cluster == HOSTS else NO_GUEST_QUORUM)
+        if is_blocked and waiver not in self.waivers:
+            self.waivers.append(waiver)
         self.group_wait_s = seen.group_wait_s
         self.quorum = seen.quorum
         self._follow_freezes(seen)

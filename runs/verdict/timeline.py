@@ -415,14 +415,12 @@ class RunTimeline:
     def address_gaps(self) -> dict[str, list[Gap]]:
         """Return the periods between two holders of each floating address, by its `address_phrase`.
 
-        An address that the application's client uses is left out, because its requests measure that better.
+        The requests of the application's client measure its addresses better. Those appear only with the gaps that
+        began while it did not write.
         """
-        used = () if self.application is None else self.application.began.endpoints
         found: dict[str, list[Gap]] = {}
         lost_s: dict[str, float] = {}
         for seen in self.floating:
-            if seen.name in used:
-                continue
             address = address_phrase(seen.name)
             if seen.vms:
                 gaps = found.setdefault(address, [])
@@ -430,6 +428,10 @@ class RunTimeline:
                     gaps.append(Gap(lost_s.pop(address), seen.at_s))
             elif address in found:
                 lost_s.setdefault(address, seen.at_s)
+        if (application := self.application) is not None:
+            for address in map(address_phrase, application.began.endpoints):
+                if unmeasured := [gap for gap in found.pop(address, ()) if application.was_stopped_at(gap.begin_s)]:
+                    found[address] = unmeasured
         return found
 
     def downtimes(self) -> list[tuple[str, Gap]]:

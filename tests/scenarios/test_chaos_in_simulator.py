@@ -208,6 +208,26 @@ def test_host_of_a_vm_that_must_not_fail_over_loses_the_array_before_any_random_
     assert verdict.outcome is outcome
 
 
+ORDERS = 'name = "Orders"'
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("grace_ms", "outcome"), [(120_000, FAILED), (5_000, PASSED)])
+def test_node_of_a_guest_role_that_must_not_fail_over_loses_the_array_too(grace_ms: int, outcome: JunitOutcome) -> None:
+    lab = example("guest-cluster", ORDERS, f"{ORDERS}\n{DONT_RESTART}")
+    guests = replace(lab.nested[0], properties=replace(lab.nested[0].properties, path_loss_grace_ms=grace_ms))
+    verdict = simulated_chaos(replace(lab, nested=(guests,)), replace(SHORT, seconds=0.001))
+    assert {"cut APP-1 array", "cut APP-2 array"} & {fault.began.text for fault in verdict.timeline.faults.values()}
+    assert verdict.outcome is outcome
+
+
+@pytest.mark.search
+def test_offline_guest_role_that_must_not_fail_over_is_not_passed_untried() -> None:
+    lab = example("guest-cluster", ORDERS, f"{ORDERS}\n{DONT_RESTART}")
+    stopped = {"APP": StartState((Submit(op.Offline("Orders", "group")),), "")}
+    assert "Orders is offline" in assessed_design(LabForm(lab, stopped)).unknown
+
+
 @pytest.mark.search
 def test_opening_cuts_do_not_use_up_the_failover_threshold_of_another_vm() -> None:
     """V3 fails over at each cut. V1 and V2 are the reason for the cuts, and survive them on their shared volume."""

@@ -16,25 +16,38 @@ DEVICES_FILE = Path("/run/cluster.dev")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 READ_KEYS = ("sg_persist", "--no-inquiry", "--readonly", "--in", "--read-keys", "/dev/sda")
 CHECK_S = 2
-MAX_MISSES = 3
-"""fence_scsi may remove its own key for a moment. The checks must take much less than pcmk_delay_base in cib.xml."""
+"""A fenced guest must reboot well within pcmk_delay_base in cib.xml. After a pause, it must do so before it has
+rejoined with its old resources, which took about 8 s.
+"""
+
+
+def has_key(key: str) -> bool | None:
+    """Return whether the shared disk has a key, or None if the array is unreachable, which is not fencing."""
+    keys = subprocess.run(READ_KEYS, capture_output=True, text=True, check=False)
+    return key in keys.stdout.split() if keys.returncode == 0 else None
+
+
+def is_fence_agent_running() -> bool:
+    for name in Path("/proc").glob("[0-9]*/comm"):
+        with contextlib.suppress(OSError):
+            if name.read_text().strip() == "fence_scsi":
+                return True
+    return False
 
 
 def wait_until_fenced(registered: threading.Event) -> None:
     while not DEVICES_FILE.exists():
         time.sleep(CHECK_S)
     key = f"0x{KEY_FILE.read_text().strip()}"
-    misses = 0
-    while misses < MAX_MISSES:
+    while True:
         time.sleep(CHECK_S)
-        keys = subprocess.run(READ_KEYS, capture_output=True, text=True, check=False)
-        if key in keys.stdout.split():
+        if has_key(key):
             registered.set()
-            misses = 0
-        else:
-            registered.clear()
-            if keys.returncode == 0:  # an unreachable array is not fencing
-                misses += 1
+            continue
+        registered.clear()
+        # fence_scsi may remove its own key for a moment, so look again once it is known not to run.
+        if not is_fence_agent_running() and has_key(key) is False:
+            return
 
 
 def state(registered: threading.Event) -> str:

@@ -1,5 +1,6 @@
 """The clustered service. POST stores a record on the shared disk and names the guest; GET lists all records."""
 
+import contextlib
 import os
 import socket
 from http import HTTPStatus
@@ -12,6 +13,11 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
 
 class RecordsHandler(BaseHTTPRequestHandler):
     timeout = 60
+
+    def handle(self) -> None:
+        # After a pause, many clients have given up. A traceback for each would hold up the guest on its serial console.
+        with contextlib.suppress(ConnectionError):
+            super().handle()
 
     def do_POST(self) -> None:
         record = self.rfile.read(int(self.headers.get("Content-Length", 0)))

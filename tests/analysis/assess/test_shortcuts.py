@@ -15,6 +15,7 @@ from model.lab.write_scenario import format_scenario
 from sim.scenario.run import run
 from tests.analysis.assess.designs import DISK, SHARE, case, design, random_design, result_of
 from tests.conftest import amount, nightly
+from tests.repo.tree import ROOT
 
 SEEDS = (16, *nightly(*range(16), *range(17, 20)))
 
@@ -51,6 +52,18 @@ def test_assessment_waits_for_a_group_set_to_time_out() -> None:
     sets = '[[set]]\nname = "one"\ngroups = ["V1"]\n[[set]]\nname = "two"\ngroups = ["V2"]\nafter = ["one"]'
     found = assess(design(["memory_mb = 1024"], ["memory_mb = 2048", ""], sets), [])
     assert [vm.name for vm in found.already_down] == ["V1"]
+
+
+def test_assessment_waits_until_a_new_cluster_gives_up_on_the_last_owner() -> None:
+    """The guest cluster forms again without APP-1. Its ClusterGroupWaitDelay ends between two plans of the leader."""
+    text = (ROOT / "examples/labs/guest-cluster.toml").read_text()
+    text = text.replace('owner = "HV-1"', 'owner = "HV-1"\nclustered = false')
+    text = text.replace("lun = 3\n", 'volume = "CSV"\nsize = "1 GiB"\n')
+    lab = scenario_file.parse("lab", text + '[[volume]]\nname = "CSV"\nlun = 3\n').lab
+    outcomes = {vm.name: vm for vm in result_of(lab, "host HV-1").worst.vms}
+    assert outcomes["Orders"].host == "APP-2"
+    assert outcomes["Orders"].downtime is not None
+    assert outcomes["Orders"].downtime.total > 120
 
 
 def test_each_vm_waits_for_its_own_resiliency_period() -> None:

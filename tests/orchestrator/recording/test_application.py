@@ -178,6 +178,31 @@ async def test_check_finds_lost_values_and_members_that_disagree(
         assert list(application.timeline.findings[-1].lacking) == lacking
 
 
+async def test_writes_continue_until_every_member_has_returned(tmp_path: Path) -> None:
+    source = (
+        REPLICATED
+        + """
+    stored = read
+
+    def read(address):
+        if address[0] == "two" and (FOLDER / "booting").exists():
+            (FOLDER / "asked").touch()
+            raise OSError("refused")
+        return stored(address)
+    """
+    )
+    async with started(write_client(tmp_path, source)) as application, asyncio.TaskGroup() as tasks:
+        (tmp_path / "booting").touch()
+        check = tasks.create_task(application.check())
+        async with asyncio.timeout(TIMEOUT_S):
+            while not (tmp_path / "asked").exists():
+                await application.until_acknowledged()
+        was_writing = application.is_writing
+        (tmp_path / "booting").unlink()
+        assert await check
+    assert was_writing
+
+
 @pytest.mark.parametrize("outage_s", [1, 3600])
 async def test_check_waits_for_the_end_of_an_outage_that_follows_the_recovery(tmp_path: Path, outage_s: int) -> None:
     recovers = outage_s == 1

@@ -14,6 +14,7 @@ from runs.verdict.check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckR
 from runs.verdict.conduct import COVERED
 from runs.verdict.judge import judge
 from runs.verdict.report import context_lines
+from runs.verdict.timeline import RunTimeline
 from tests.runs.verdict.histories import ImaginedRun
 
 
@@ -462,6 +463,21 @@ def test_vm_that_is_paused_throughout_accounts_for_no_outage_in_the_guests() -> 
     run.observe()
     run.add(rec.FaultBegan(1, "pause-guests", "pause-guests D1", FaultImpact.LASTING, "D1", is_earlier=True))
     assert check_of_outage(run, 43).outcome is FAILED
+
+
+@pytest.mark.parametrize(("is_writing", "outcome"), [(False, FAILED), (True, PASSED)])
+def test_floating_address_shows_an_outage_while_the_writes_are_stopped(is_writing: bool, outcome: object) -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a",), ("shop",), ("shop",)))
+    run.add(rec.FloatingAddressObserved("shop", ("a",)))
+    run.add(rec.ApplicationWriting(is_on=is_writing))
+    run.add(rec.FloatingAddressObserved("shop", ()))
+    for value in range(80):
+        run.serve(1)
+        if is_writing:
+            run.add(rec.ApplicationWrite("shop", run.now_s, value))
+    run.add(rec.FloatingAddressObserved("shop", ("a",)))
+    assert check_downtime(RunTimeline(run.end()), 60).outcome is outcome
 
 
 @pytest.mark.parametrize(("seconds", "outcome"), [(8, None), (35, "failed")])
