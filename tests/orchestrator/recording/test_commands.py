@@ -12,11 +12,17 @@ from tests.support.timing import TIMEOUT_S
 
 SOURCE = """
 import signal, sys, time
-if sys.argv[1] != "default":
-    signal.signal(signal.SIGTERM, lambda *_: (time.sleep(0.2), sys.exit(int(sys.argv[1]))))
-print("ready", flush=True)
-time.sleep(600)
+if sys.argv[1] == "default":
+    print("ready", flush=True)
+    time.sleep(600)
+else:
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    print("ready", flush=True)
+    signal.sigwait([signal.SIGTERM])
+    time.sleep(0.2)
+    sys.exit(int(sys.argv[1]))
 """
+"""It waits for the signal, since Python would run a handler only after a sleep that the signal has just preceded."""
 PROGRAM = shlex.join([sys.executable, "-c", SOURCE])
 
 
