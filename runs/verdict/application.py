@@ -106,7 +106,7 @@ def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> Ch
 def _is_unread(application: ApplicationTimeline, finding: RemainingFinding) -> bool:
     """Return True if the remaining members kept taking writes, but showed no values.
 
-    Members that have stopped altogether, as the loser of a split should, claim to have nothing.
+    Members that have stopped altogether, as the loser of a split should, need not answer a read.
     """
     read = finding.read
     second_half = Gap((read.before_s + read.at_s) / 2, read.at_s)

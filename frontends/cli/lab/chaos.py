@@ -89,8 +89,8 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
     "--max-downtime",
     "max_downtime_s",
     type=TIME,
-    help=f"Fail if any gap is longer. With --watch, the default for a gap of unknown cause is {WATCH_DOWNTIME_S:g}s; "
-    "the guests' application and floating addresses may also react late to a fault.",
+    help=f"Fail if any gap is longer. With --watch, the default for a gap of unknown cause is {WATCH_DOWNTIME_S:g}s. "
+    "A recent fault counts as the cause of a gap of the --client or of a floating address.",
 )
 @click.option(
     "--max-recovery",

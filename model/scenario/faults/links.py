@@ -139,7 +139,7 @@ class CutLinks(NamedLinksFault):
         "cut-route": "cut a node off from the other nodes",
         "cut-peers": "block a node's calls to other nodes",
         "cut-bus": "cut a host from a cluster network",
-        "cut-array": "cut a host from the array",
+        "cut-array": "cut a host or guest node from the array",
         "cut-witness": "cut a host from the file share or cloud witness",
         "cut-network": "cut a host from a VM network",
         "cut-site": "cut off a site or rack",
