@@ -254,6 +254,22 @@ def test_accepted_drain_excuses_no_fault_of_its_host() -> None:
 
 
 @pytest.mark.search
+@pytest.mark.parametrize("partner", ["is redirected", "loses its disk too"])
+def test_vms_that_must_stay_together_leave_a_host_without_the_array_although_they_cannot_migrate(partner: str) -> None:
+    rule = '[[affinity]]\nname = "pair"\nkind = "same-node"\ngroups = ["V2", "V3"]'
+    text = design_text(["", "", ""], [ON_H1] * 3, DISK, TWO_PATHS, rule)
+    text = text.replace(', { name = "CSV2", lun = 3 }', "").replace('"V3", volume = "CSV1"', '"V3", lun = 3')
+    if partner == "loses its disk too":
+        text = text.replace('"V2", volume = "CSV1"', '"V2", lun = 4')
+        text = text.replace("lun = [", 'lun = [{ id = 4, size = "64 MiB" }, ')
+    lab = with_accepted_drains(parse("pair", text).lab)
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=0.001, kinds=("cut-array",), targets=("H1",)))
+    assert verdict.problems == []
+    new_hosts = {owed.client: owed.new_host for owed in verdict.timeline.failovers()}
+    assert new_hosts["V3"] in ("H2", "H3")
+
+
+@pytest.mark.search
 def test_last_line_names_a_vm_that_is_not_crashed_beside_an_accepted_drain() -> None:
     lab = with_accepted_drains(design(["", ""], [f"{ON_H1}, {DONT_RESTART}"], DISK, TWO_PATHS))
     verdict = simulated_chaos(lab, replace(SHORT, seconds=900))

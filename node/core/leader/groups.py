@@ -499,6 +499,8 @@ class GroupPlanner:
         if self._preempt_for(group, allowed, cause):
             return None
         choice = self._plan.displace(group, why, leave=leave)
+        if choice is None and leave and nodes.booted_on and not self._node_status.storage_of(group.owner)[0]:
+            choice = self._plan.abandon_owner(group, why)
         if choice is not None:
             return choice
         blamed = self._plan.blamed_rules(group, why, leave=leave)

@@ -17,16 +17,18 @@ from itertools import islice
 from typing import Final
 
 from model.cluster.definition import Role
-from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, NodeId
+from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId
 from model.values import Value, replace
 from node.core.database.records import Group
 from node.core.interface.commands import AssignGroup, BeginMove, Command
 
 from .joint_moves import bound, for_others, held, open_targets, seeker
 from .placement import (
+    SHARED_LIMITS,
     Bond,
     Candidates,
     Choice,
+    Obstacle,
     PlacementCause,
     choose,
     conflict,
@@ -64,6 +66,7 @@ class Arrangement:
         self._ranked: dict[str, tuple[NodeId, ...]] = {}  # alternative nodes for the groups placed so far
         self._planned: set[str] = set()
         self._moves: dict[str, BeginMove] = {}  # moves of running groups that make way for others
+        self._abandoned: set[NodeId] = set()  # nodes whose VMs are shut down if they cannot migrate to make way
 
     @property
     def cut_short(self) -> bool:
@@ -137,6 +140,14 @@ class Arrangement:
             return None
         choice = self._together(group, why, leave, running)
         return self._remember(group, why, leave, choice)
+
+    def abandon_owner(self, group: Group, why: PlacementCause) -> Choice | None:
+        """Apply `displace` to a group whose owner has lost the array, and shut down VMs there that cannot migrate.
+
+        They would boot elsewhere if the node failed altogether, so the smaller fault must not strand the group.
+        """
+        self._abandoned.add(group.owner)
+        return self.displace(group, why, leave=True)
 
     def lead(self, group: Group, targets: Sequence[NodeId]) -> NodeId | None:
         """Return the first of `targets` that a group can move to, alone or with the groups that must accompany it."""
@@ -249,7 +260,11 @@ class Arrangement:
         for other in running:
             if found[other.name] != other.owner:
                 self._count(other.definition, found[other.name])
-                self._moves[other.name] = for_others(other, found[other.name], self._reason(other, found))
+                move = for_others(other, found[other.name], self._reason(other, found))
+                if obstacle(other.definition, move.target, self.nodes, SHARED_LIMITS) is Obstacle.PROCESSOR:
+                    cause = f"{move.cause}, and it cannot migrate to the processor of {self.nodes.name(move.target)}"
+                    move = replace(move, kind=MoveKind.SHUTDOWN_FORCE, cause=cause)
+                self._moves[other.name] = move
 
     def _problem(
         self, group: Group, why: PlacementCause, leave: bool, running: Sequence[Group], placed_names: Sequence[str]
@@ -268,7 +283,9 @@ class Arrangement:
                 self._ranked[name] = ranked(definition, placed.group.owner, placed.why, nodes, placed.leave)
             alternatives = [node for node in self._ranked[name] if node != owner]
             seekers.append(Seeker(definition, (owner, *alternatives)))
-        seekers += [seeker(other, nodes) for other in running]
+        for other in running:
+            kind = MoveKind.SHUTDOWN_FORCE if other.owner in self._abandoned else MoveKind.LIVE
+            seekers.append(seeker(other, nodes.for_move(kind)))
         return seekers, replace(nodes, room=room)
 
     # Explanations
