@@ -16,6 +16,7 @@ from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.status.health import summarize
+from model.values import replace
 from orchestrator.clients.client_process import ClientBroken, ClientProcess, ClientReply, client_command
 from orchestrator.driver.driver import Addresses
 from orchestrator.waiting import waiting_for
@@ -409,6 +410,7 @@ class ApplicationClient:
     async def check(self) -> bool:
         """Wait until the application serves again, stop the writes, and read. Return True if all is well."""
         is_served = await self.until_acknowledged()
+        reads_began_s = time.monotonic()
         is_readable = is_served and await self._until_readable()
         if is_served:
             await asyncio.sleep(self.timing.after_s)
@@ -418,10 +420,13 @@ class ApplicationClient:
             return False
         unreadable_s = self.timing.recovery_s if is_served and is_readable else self.timing.reader_s
         try:
-            self._add(await self._read_until_settled(unreadable_s))
+            read = await self._read_until_settled(unreadable_s)
         except ClientBroken as broken:
             self._broke(broken)
             return False
+        if not is_readable and not self.timeline.examine(read).is_complete:
+            read = replace(read, since_s=reads_began_s)  # the reads already failed while the writes continued
+        self._add(read)
         return is_served and self.timeline.findings[-1].is_sound and not self.timeline.lost
 
     async def _until_readable(self) -> bool:

@@ -24,7 +24,7 @@ after a turn of its own loop and one of the leader's, each of up to 10 s.
 MIN_POWER_CUTS: Final = 4
 """One cut can miss a flush that is only a little late. It missed one of 50 ms about one time in three."""
 BOOT_S: Final = 45.0
-RECOVERY_S: Final = 20.0
+RECOVERY_S: Final = 35.0
 """Rough times for the estimate of a run's length."""
 
 _POWER_CUT: Final = faults.CutGuestPower.NAME

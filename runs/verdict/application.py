@@ -10,9 +10,9 @@ from model.status.health import summarize
 
 from .application_timeline import ApplicationTimeline, RemainingFinding
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
-from .gaps import Gap
+from .gaps import Gap, merge_gaps
 from .records import ApplicationWrite, FloatingAddressObserved
-from .timeline import FaultPeriod, RunTimeline
+from .timeline import FaultPeriod, RunTimeline, address_phrase
 
 KEEPS_WRITES: Final = "application: no acknowledged write is lost"
 AGREES: Final = "application: its members agree"
@@ -152,11 +152,19 @@ def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> C
             errors = [f"{endpoint}: {error}" for endpoint, error in finding.read.errors.items()]
             text = f"it could not be read for {period.seconds:.0f} s ({summarize(errors, limit=3)})"
             return CheckResult(SERVES, FAILED, text, period=period)
-    if not application.gaps:
+    gaps = _outages(timeline, application)
+    if not gaps:
         return CheckResult(SERVES, PASSED, "it was never down")
-    total = format_seconds(round(sum(gap.seconds for gap in application.gaps)))
-    longest = format_seconds(round(max(gap.seconds for gap in application.gaps)))
+    total = format_seconds(round(sum(gap.seconds for gap in gaps)))
+    longest = format_seconds(round(max(gap.seconds for gap in gaps)))
     return CheckResult(SERVES, PASSED, f"it was down for {total} in all, and for {longest} at most")
+
+
+def _outages(timeline: RunTimeline, application: ApplicationTimeline) -> list[Gap]:
+    """Return the gaps in the writes, with those of its floating addresses that began while the writes were stopped."""
+    by_address = timeline.address_gaps()
+    unmeasured = [gap for name in application.began.endpoints for gap in by_address.get(address_phrase(name), ())]
+    return merge_gaps([*application.gaps, *unmeasured]) if unmeasured else application.gaps
 
 
 def _check_each_member(application: ApplicationTimeline, faults: Sequence[FaultPeriod]) -> CheckResult:

@@ -234,6 +234,19 @@ async def test_check_waits_for_the_end_of_an_outage_that_follows_the_recovery(tm
         assert application.timeline.has_given_up != recovers
 
 
+async def test_time_without_a_read_includes_the_wait_while_the_writes_continued(tmp_path: Path) -> None:
+    source = REPLICATED.replace(
+        "def read(address):\n", "def read(address):\n        assert not (FOLDER / 'x').exists()\n"
+    )
+    async with started(write_client(tmp_path, source)) as application:
+        (tmp_path / "x").touch()
+        application.timing = replace(TIMING, recovery_s=0.3, reader_s=0.01)
+        with mock.patch.object(application, "until_acknowledged", return_value=True):
+            assert not await application.check()
+        read = application.timeline.findings[-1].read
+        assert read.at_s - read.since_s >= 0.3
+
+
 async def test_burst_writes_without_the_usual_pause(tmp_path: Path) -> None:
     async with started(write_client(tmp_path, REPLICATED)) as application:
         assert "the client paused" in application.describe_resolution()

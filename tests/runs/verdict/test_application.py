@@ -480,6 +480,21 @@ def test_floating_address_shows_an_outage_while_the_writes_are_stopped(is_writin
     assert check_downtime(RunTimeline(run.end()), 60).outcome is outcome
 
 
+def test_total_downtime_counts_a_floating_address_once_if_its_gap_began_while_the_writes_were_stopped() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a",), ("shop",), ("shop",)))
+    run.add(rec.FloatingAddressObserved("shop", ("a",)))
+    run.add(rec.ApplicationWriting(is_on=False))
+    run.add(rec.FloatingAddressObserved("shop", ()))
+    run.serve(30)
+    run.add(rec.ApplicationWriting(is_on=True))
+    run.serve(10)
+    run.add(rec.FloatingAddressObserved("shop", ("a",)))
+    run.add(rec.ApplicationWrite("shop", run.now_s, 1))
+    (serves,) = [check for check in judge(run.end()).checks if check.name == SERVES]
+    assert serves.text == "it was down for 40 s in all, and for 40 s at most"
+
+
 @pytest.mark.parametrize(("seconds", "outcome"), [(8, None), (35, "failed")])
 def test_floating_address_without_a_holder_needs_a_cause(seconds: int, outcome: str | None) -> None:
     run = ImaginedRun(Criteria(watch=True))
