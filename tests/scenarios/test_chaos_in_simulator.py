@@ -270,6 +270,20 @@ def test_vms_that_must_stay_together_leave_a_host_without_the_array_although_the
 
 
 @pytest.mark.search
+def test_vms_that_must_stay_together_preempt_another_to_leave_a_host_without_the_array() -> None:
+    """Each of the pair fits beside V1 on H2, but not both. V1 also fits on H3."""
+    rule = '[[affinity]]\nname = "pair"\nkind = "same-node"\ngroups = ["V2", "V3"]'
+    hosts = ["memory_mb = 2048", "memory_mb = 2048", "memory_mb = 1024"]
+    vms = ['owner = "H2", priority = "low"', ON_H1, ON_H1]
+    text = design_text(hosts, [f"{vm}, memory_mb = 1024" for vm in vms], DISK, TWO_PATHS, rule)
+    text = text.replace(', { name = "CSV2", lun = 3 }', "").replace('"V3", volume = "CSV1"', '"V3", lun = 3')
+    plan = replace(SHORT, seconds=0.001, kinds=("cut-array",), targets=("H1",))
+    verdict = simulated_chaos(parse("pair", text).lab, plan)
+    assert verdict.problems == []
+    assert {owed.client: owed.new_host for owed in verdict.timeline.failovers()}["V3"] == "H2"
+
+
+@pytest.mark.search
 def test_last_line_names_a_vm_that_is_not_crashed_beside_an_accepted_drain() -> None:
     lab = with_accepted_drains(design(["", ""], [f"{ON_H1}, {DONT_RESTART}"], DISK, TWO_PATHS))
     verdict = simulated_chaos(lab, replace(SHORT, seconds=900))

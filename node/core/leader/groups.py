@@ -54,6 +54,7 @@ from node.core.membership.node_status import NodeStatusTracker
 from node.core.migration.handover import lost
 from node.core.placement.arrangement import Arrangement
 from node.core.placement.balancer import Balancer
+from node.core.placement.joint_moves import as_one, common_takers
 from node.core.placement.placement import (
     OUT_OF_MEMORY,
     RUNTIME_NEEDS,
@@ -474,6 +475,8 @@ class GroupPlanner:
     def _assign(
         self, group: Group, why: PlacementCause, cause: str, code: FactCode, *, leave: bool
     ) -> AssignGroup | None:
+        if self._plan.has_placed(group):  # it waits with a partner for the groups that they preempt
+            return None
         choice = self._plan.choose(group, why, leave=leave)
         failed_on = self._candidates.failed_on.get(group.name, ())
         if failed_on and (choice is None or choice.owner in failed_on):
@@ -499,10 +502,15 @@ class GroupPlanner:
         if self._preempt_for(group, allowed, cause):
             return None
         choice = self._plan.displace(group, why, leave=leave)
-        if choice is None and leave and nodes.booted_on and not self._node_status.storage_of(group.owner)[0]:
+        is_stranded = leave and not self._node_status.storage_of(group.owner)[0]
+        if choice is None and is_stranded:
             choice = self._plan.abandon_owner(group, why)
         if choice is not None:
             return choice
+        # Until they leave, the partners on that owner rule out every other node, so they need their room together.
+        partners = self._plan.partners_on_owner(group) if is_stranded else []
+        if partners and self._preempt_for(group, common_takers(group, partners, why, nodes), cause, partners):
+            return None
         blamed = self._plan.blamed_rules(group, why, leave=leave)
         if blamed is None and (rule := blocked(definition, group.owner, nodes, leave)):
             blamed = BlockingRules((rule,), sure=True)
@@ -517,18 +525,23 @@ class GroupPlanner:
         """Return the nodes that could try to start a group if they had the memory."""
         return eligible(group.definition, group.owner, self._candidates, leave, (Obstacle.MEMORY, *TO_START))
 
-    def _preempt_for(self, group: Group, nodes: Sequence[NodeId], cause: str) -> bool:
-        """Make room for a group on one of the `nodes` that lack it, and hold it. Return False if that is impossible."""
-        full = [node for node in nodes if not has_memory(group.definition.vm.memory_mb, node, self._candidates.room)]
+    def _preempt_for(self, group: Group, nodes: Sequence[NodeId], cause: str, partners: Sequence[Group] = ()) -> bool:
+        """Make room for a group and its `partners` on one of the `nodes` that lack it, and hold that room.
+
+        Return False if that is impossible.
+        """
+        whole = as_one(group, partners) if partners else group
+        full = [node for node in nodes if not has_memory(whole.definition.vm.memory_mb, node, self._candidates.room)]
         if not full or not supports_priorities(self._definition.properties.profile):
             return False
         leaving = {preemption.group for preemption in self._preempted}
-        room = make_room(group, full, self._may_yield_to(group), self._candidates, leaving)
+        room = make_room(whole, full, self._may_yield_to(whole), self._candidates, leaving)
         if room is None:
             return False
-        self._unplaced[group.name] = _awaits_memory(group, cause)
+        self._unplaced[group.name] = _awaits_memory(whole, cause)
         self._preempted.extend(room.preempted)
-        self._plan.reserve(group, room.node)
+        for member in (group, *partners):
+            self._plan.reserve(member, room.node)
         return True
 
     def _may_yield_to(self, group: Group) -> list[Group]:

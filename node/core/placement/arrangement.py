@@ -149,6 +149,10 @@ class Arrangement:
         self._abandoned.add(group.owner)
         return self.displace(group, why, leave=True)
 
+    def partners_on_owner(self, group: Group) -> list[Group]:
+        """Return the running groups that must leave a group's owner with it, and that this plan may move."""
+        return [other for other in self._movable(group, together=True) if other.owner == group.owner]
+
     def lead(self, group: Group, targets: Sequence[NodeId]) -> NodeId | None:
         """Return the first of `targets` that a group can move to, alone or with the groups that must accompany it."""
         for node in targets:

@@ -100,6 +100,26 @@ def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str
     return tuple(commands)
 
 
+def common_takers(group: Group, partners: Sequence[Group], why: PlacementCause, nodes: Candidates) -> list[NodeId]:
+    """Return the other nodes on which a group could boot with its partners if they had the memory, best first."""
+    names = {partner.name for partner in partners}
+    others = {name: node for name, node in nodes.where.items() if name != group.name and name not in names}
+    relaxed = replace(nodes, where=others, room={}, booted_on={})
+    takers = list(ranked(group.definition, group.owner, why, relaxed, leave=True))
+    for member in (group, *partners):
+        takers = [node for node in takers if obstacle(member.definition, node, relaxed) is None]
+    return takers
+
+
+def as_one(group: Group, partners: Sequence[Group]) -> Group:
+    """Return a group that also needs the memory of its partners, and has the highest of their priorities."""
+    role = group.definition
+    roles = [role, *(partner.definition for partner in partners)]
+    vm = replace(role.vm, memory_mb=sum(member.vm.memory_mb for member in roles))
+    policy = replace(role.policy, priority=max(member.policy.priority for member in roles))
+    return replace(group, definition=replace(role, vm=vm, policy=policy))
+
+
 def open_targets(group: Role, targets: Sequence[NodeId], nodes: Candidates) -> tuple[NodeId, ...]:
     """Return the targets that a search may try. The search applies memory and rules to all its groups together."""
     return tuple(node for node in targets if obstacle(group, node, nodes, SHARED_LIMITS) is None)
