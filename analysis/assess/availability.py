@@ -72,6 +72,8 @@ def availability_of(assessment: Assessment, rates: Rates = DEFAULT_RATES) -> Ava
     cases = [
         result for result in assessment.results if not result.case.second or result.case.order is not PairOrder.TOGETHER
     ]
+    if assessment.already_down and len(assessment.already_down) >= assessment.vms:
+        cases = []  # no failure adds to the downtime of VMs that never run, but that is no availability
     running = max(1, assessment.vms - len(assessment.already_down))
     by_kind: dict[str, Range] = {}
     by_vm: dict[str, float] = {}

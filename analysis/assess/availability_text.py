@@ -54,6 +54,9 @@ def figure(availability: Availability) -> str:
 
 def summary(availability: Availability) -> str:
     """Return the sentences that state the result."""
+    has_cases = availability.by_kind or availability.not_assessed or availability.without_rate
+    if availability.already_down and not has_cases:
+        return "There is no estimate, because every VM is down before any failure."
     if not availability.by_kind:
         return "There is no estimate, because no failure has both a verdict and a rate."
     total = availability.total

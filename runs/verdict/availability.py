@@ -133,7 +133,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         allowed = format_seconds(round(max(failover.allowed_s for failover in shown)))
         text = f"{count(len(shown), 'failover')} of {listed(moved)}, within the {allowed} allowed"
         if others := [client for client in timeline.clients if client not in moved]:
-            text += f"; none was seen for {listed(others)}"
+            text += f"; none was timed for {listed(others)}"
         return CheckResult(FAILS_OVER, PASSED, text + waiver_remark(timeline))
     outcome = INCONCLUSIVE if criteria.require_failover else NOT_CHECKED
     if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
@@ -168,7 +168,11 @@ def unjudged_problems(timeline: RunTimeline) -> Iterator[CheckResult]:
 def waiver_remark(timeline: RunTimeline) -> str:
     """Return the end of a sentence that says when no failover was owed, or ""."""
     reasons = dict.fromkeys(chain.from_iterable(cluster.waivers for cluster in timeline.clusters.values()))
-    return f"; no failover was owed while {' or '.join(reasons)}" if reasons else ""
+    if not reasons:
+        return ""
+    periods = chain.from_iterable(cluster.blocked for cluster in timeline.clusters.values())
+    longest_s = max(min(period.end_s, timeline.end_s) - period.begin_s for period in periods)
+    return f"; no failover was owed while {' or '.join(reasons)}, for up to {format_seconds(longest_s)}"
 
 
 def _was_seamless(timeline: RunTimeline, failover: OwedFailover, criteria: Criteria) -> bool:

@@ -45,9 +45,9 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
         return CheckResult(TESTED, INCONCLUSIVE, text, "choose other faults")
     if timeline.changes:
         changes = count(timeline.changes, "change")
-        return CheckResult(TESTED, PASSED, f"no fault was seen, but the nodes logged {changes}")
+        return CheckResult(TESTED, PASSED, f"no fault was seen to begin, but the nodes logged {changes}")
     if failures := sum(stats.failures for stats in timeline.clients.values()):
-        return CheckResult(TESTED, PASSED, f"no fault was seen, but {count(failures, 'request')} failed")
+        return CheckResult(TESTED, PASSED, f"no fault was seen to begin, but {count(failures, 'request')} failed")
     return CheckResult(TESTED, INCONCLUSIVE, "nothing has happened to the lab", "check that your faults reach this lab")
 
 

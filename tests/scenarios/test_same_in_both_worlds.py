@@ -539,7 +539,7 @@ def test_verdict_says_when_no_failover_was_owed() -> None:
     """)
     failovers = next(check for check in verdict.checks if check.name == FAILS_OVER)
     assert "no failover was owed while no node reaches the array" in failovers.text
-    assert "no failover was owed while no node reaches the array" in verdict.headline
+    assert "no failover was owed while no node reaches the array, for up to " in verdict.headline
 
 
 @pytest.mark.parametrize(("last_step", "notes"), [("{ wait_s = 1 }", 1), ('{ do = "repair" }', 0)])

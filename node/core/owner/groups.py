@@ -218,7 +218,7 @@ class Groups:
             return
         self._ran[group.name] = group.fencing_token
         if group.runs and group.leaves:
-            self._report(group.name, group.fencing_token, "OFFLINE", "", "the group had not come online yet")
+            self._report(group.name, group.fencing_token, "OFFLINE", "", "the group had not started on its owner yet")
             return
         if group.runs and (problem := start_problem(group.definition, self._host())):
             for kind in START_FAILURE_FACTS:

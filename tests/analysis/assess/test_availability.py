@@ -107,6 +107,12 @@ def test_what_is_left_out_is_named_and_the_figure_is_a_lower_limit() -> None:
         assert part in caveats
 
 
+def test_lab_whose_vms_never_run_has_no_availability() -> None:
+    found = availability_of(replace(assessed(H2), already_down=outcome(down="ABCD").vms), RATES)
+    assert availability_text.figure(found) == "unknown"
+    assert availability_text.summary(found) == "There is no estimate, because every VM is down before any failure."
+
+
 def test_nothing_assessed_gives_no_figure() -> None:
     found = availability_of(assessed(replace(H1, not_assessed=("Unknown.",))))
     assert (availability_text.figure(found), availability_text.as_document(found)["high_s"]) == ("unknown", None)
