@@ -502,13 +502,13 @@ class GroupPlanner:
         if self._preempt_for(group, allowed, cause):
             return None
         choice = self._plan.displace(group, why, leave=leave)
-        is_stranded = leave and not self._node_status.storage_of(group.owner)[0]
-        if choice is None and is_stranded:
+        owner_lacks_array = leave and not self._node_status.storage_of(group.owner)[0]
+        if choice is None and owner_lacks_array:
             choice = self._plan.abandon_owner(group, why)
         if choice is not None:
             return choice
         # Until they leave, the partners on that owner rule out every other node, so they need their room together.
-        partners = self._plan.partners_on_owner(group) if is_stranded else []
+        partners = self._plan.partners_on_owner(group) if owner_lacks_array else []
         if partners and self._preempt_for(group, common_takers(group, partners, why, nodes), cause, partners):
             return None
         blamed = self._plan.blamed_rules(group, why, leave=leave)
