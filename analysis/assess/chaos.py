@@ -9,6 +9,7 @@ from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, KillProcess
 from model.scenario.targets import is_domain
 from model.values import replace
+from node.core.placement.placement import may_preempt
 from runs.chaos.design import AssessedDesign, AssessedFailure
 from runs.chaos.plan import ChaosPlan
 from runs.verdict.judge import RunVerdict
@@ -133,7 +134,7 @@ def _with_cluster(design: AssessedDesign, cluster: Lab, form: LabForm) -> Assess
     for result in acceptance.weaknesses(assessment):
         name = acceptance.name_of(cluster, result.case)
         if cluster.is_guest_cluster:  # no random fault may amount to it
-            spared.update(_targets(result, ()))
+            spared.update(_targets(cluster, result, ()))
         if name in injected:
             continue
         if acceptance.is_accepted(cluster, result.case):
@@ -175,7 +176,7 @@ def _failure(lab: Lab, result: CaseResult, actions: Sequence[Action], advice: st
         expected=expected,
         advice=advice,
         downtime_s=result.worst.downtime.total,
-        targets=frozenset(_targets(result, actions)),
+        targets=frozenset(_targets(lab, result, actions)),
         is_drain=result.case.first.kind is FailureKind.DRAIN,
     )
 
@@ -194,17 +195,33 @@ def _setup(lab: Lab, result: CaseResult) -> Iterator[Action]:
         yield from take_vote(condition.without_vote)
 
 
-def _targets(result: CaseResult, actions: Sequence[Action]) -> Iterator[str]:
+def _targets(lab: Lab, result: CaseResult, actions: Sequence[Action]) -> Iterator[str]:
     if _depends_on_placement(result):
         yield result.case.target
         if result.worst.quorum:  # a VM that finds a host may have done so only because another made way
             yield from (vm.name for vm in result.worst.vms if vm.reason is not None or vm.source == result.case.target)
+        else:
+            yield from _preempting_groups(lab, result.case.target)
         return
     for action in actions:
         if isinstance(action, KillProcess):
             yield action.target
         elif isinstance(action, CutLinks) and is_domain(action.target):
             yield from (action.target, *action.links)
+
+
+def _preempting_groups(lab: Lab, host: str) -> Iterator[str]:
+    """Yield the groups of a host that could take the memory of another when repeated crashes make them fail over.
+
+    If the loss of that host ends quorum, the assessment has not examined whether the other hosts have room for them.
+    """
+    if not any(node.memory_mb for node in lab.nodes):
+        return
+    owners = {node.id for node in lab.nodes if node.name == host}
+    elsewhere = [group for group in lab.groups if group.owner not in owners]
+    for group in lab.groups:
+        if group.owner in owners and any(may_preempt(group, other) for other in elsewhere):
+            yield group.name
 
 
 def simulated_chaos(lab: Lab, plan: ChaosPlan) -> RunVerdict:

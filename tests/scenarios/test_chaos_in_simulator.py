@@ -284,6 +284,18 @@ def test_vms_that_must_stay_together_preempt_another_to_leave_a_host_without_the
 
 
 @pytest.mark.search
+def test_crashes_do_not_show_a_lack_of_memory_that_an_accepted_loss_of_quorum_hides() -> None:
+    """A second crash would make V1 fail over, and V2 would stay offline in its place."""
+    vms = [f'{ON_H1}, priority = "high"', 'owner = "H2", priority = "low", possible = ["H2"]']
+    lab = design(["memory_mb = 1024"] * 2, [f"{vm}, memory_mb = 1024" for vm in vms], TWO_PATHS)
+    lab = replace(lab, accepted_failures=("host H1", "host H2", "drain H1", "drain H2"))
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=900))
+    assert verdict.problems == []
+    assert "break_vm V2" in {fault.began.text for fault in verdict.timeline.faults.values()}
+    assert any(note.startswith("not drawn") for note in verdict.timeline.notes)
+
+
+@pytest.mark.search
 def test_last_line_names_a_vm_that_is_not_crashed_beside_an_accepted_drain() -> None:
     lab = with_accepted_drains(design(["", ""], [f"{ON_H1}, {DONT_RESTART}"], DISK, TWO_PATHS))
     verdict = simulated_chaos(lab, replace(SHORT, seconds=900))
