@@ -28,6 +28,8 @@ class FactCode(StrEnum):
     """NODE_PAUSED: the node is also being drained."""
     REQUESTED = "requested"
     """GROUP_MOVING: an operator asked to move this group."""
+    FAILBACK = "failback"
+    """GROUP_MOVING: the group fails back, or a rule ties it to one that does."""
     PLANNED_MOVE = "planned-move"
     """GROUP_ASSIGNED: the group has arrived on the target of a planned move."""
     RESET = "reset"

@@ -248,15 +248,22 @@ class Attacker:
             self._recorder.error(f"{text}; no further fault followed")
             return
         if self._application is None:
-            await self.pause(self.detection_s)
+            await self._serve_for(self.detection_s)
         else:
             self._application.resume()
-            await self.pause(max(self.detection_s, lead_in_s(attacks)))
+            await self._serve_for(max(self.detection_s, lead_in_s(attacks)))
             await self._application.burst()
             # A slow application must have a write at risk too. One that has stopped serving gets no further fault.
             if not self._stop.is_set() and not await self._application.until_acknowledged():
                 self._has_harmed_application = True
                 self._recorder.error("the application acknowledged no write before the next fault")
+
+    async def _serve_for(self, seconds: float) -> None:
+        """Wait, and start over after a failback that began only when the lab already looked healthy."""
+        await self.pause(seconds)
+        if self._timeline.is_failing_back:
+            await self._until_healthy(as_operator=False)
+            await self.pause(seconds)
 
     def _length_s(self, attack: Attack, attack_round: AttackRound) -> float:
         is_on_guests = isinstance(attack.action, GuestFault)

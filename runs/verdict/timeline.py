@@ -75,6 +75,15 @@ class FaultPeriod:
 
 
 @dataclass(frozen=True, slots=True)
+class _Failback:
+    """A failback that the repair of `fault` has set off, and that should end by `due_s`."""
+
+    fault: FaultPeriod
+    old_fencing_token: int
+    due_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class KindDowntime:
     """The downtime that one kind of fault caused. Each fault counts with the longest gap of any client."""
 
@@ -129,6 +138,7 @@ class RunTimeline:
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self._preemptions_s: defaultdict[str, set[float]] = defaultdict(set)
         self._planned_moves: set[tuple[str, int]] = set()  # the group, and its new fencing token
+        self._failbacks: dict[str, _Failback] = {}  # those under way, by group
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
         self.interrupting_moves: list[tuple[str, int]] = []
@@ -234,6 +244,8 @@ class RunTimeline:
             self._planned_moves.add((fact.about["group"], fact.number("fencing_token")))
         if fact.kind == "GROUP_MOVING" and fact.about.get("type") != "live":
             self.interrupting_moves.append((fact.about["group"], fact.wall_us))
+            if fact.code == FactCode.FAILBACK:
+                self._failback_began(fact.about["group"], fact.number("fencing_token"), at_s)
         if fact.kind == "DRAIN_FAILED" and record.at_s > self.begin_s:
             self.has_failed_drain = True
         if fact.kind == "VM_ONLINE":
@@ -246,6 +258,33 @@ class RunTimeline:
             self._leaving_us[fact.node] = fact.wall_us
         if record.cluster == rec.HOSTS and fact.kind == "NODE_DOWN" and fact.code == FactCode.NODE_STOPPED:
             self._left_us[fact.number("peer")] = fact.wall_us
+
+    def _failback_began(self, client: str, fencing_token: int, at_s: float) -> None:
+        """Attribute a failback to the last repair, unless that is longer ago than a failover may take."""
+        cluster = self.cluster_of(client)
+        harmful = [fault for fault in self.faults.values() if fault.began.impact is not FaultImpact.NONE]
+        repaired = [fault for fault in harmful if fault.repaired_s <= at_s and not fault.refused]
+        if cluster is None or not repaired:
+            return
+        last = max(repaired, key=lambda fault: fault.repaired_s)
+        allowed_s = cluster.longest_allowed_s[client]
+        if at_s - last.repaired_s <= allowed_s:
+            due_s = at_s + cluster.conditions[client].failback_s + allowed_s
+            self._failbacks[client] = _Failback(last, fencing_token, due_s)
+
+    def _end_failback(self, client: str, served_s: float) -> None:
+        """Extend a recovery to the end of its failback, if the client is served by the group's next instance.
+
+        The lab can look healthy before the leader has learned of a repair, and so before the failback begins.
+        """
+        failback = self._failbacks.get(client)
+        if failback is None:
+            return
+        cluster = self.cluster_of(client)
+        if cluster is not None and cluster.conditions[client].fencing_token > failback.old_fencing_token:
+            ended_s = min(served_s, failback.due_s)
+            failback.fault.recovered_s = max(failback.fault.recovered_s, ended_s)
+            del self._failbacks[client]
 
     def orderly_stop_us(self, host: int, after_us: int) -> int | None:
         """Return the wall time at which a host began to stop, if it has left gracefully since `after_us`."""
@@ -277,6 +316,7 @@ class RunTimeline:
         if isinstance(record, rec.RequestEnded) and record.outcome is rec.RequestOutcome.ACKNOWLEDGED:
             for cluster in self.clusters.values():
                 cluster.served(record.client, record.at_s)
+            self._end_failback(record.client, record.at_s)
 
     def _recovery(self, record: rec.RecoveryEnded) -> None:
         if record.awaited:
@@ -301,6 +341,11 @@ class RunTimeline:
         repaired = (fault for fault in self.faults.values() if fault.began.kind != BROKEN_VM)
         times += [fault.repaired_s for fault in repaired if fault.repaired_s < math.inf]
         return max(times, default=self.begin_s)
+
+    @property
+    def is_failing_back(self) -> bool:
+        """True while a client waits for the end of a failback that a repair has set off."""
+        return bool(self._failbacks)
 
     @property
     def failing_programs(self) -> tuple[str, ...]:

@@ -1,5 +1,7 @@
 """A chaos run in virtual time has the attacks and the verdict of `hvc chaos`."""
 
+from collections.abc import Iterable, Mapping
+
 import pytest
 
 from analysis.assess import acceptance
@@ -8,6 +10,7 @@ from analysis.assess.lab_forms import LabForm
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.cluster.settings import CORE_GROUP
+from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.errors import Failure
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
@@ -19,6 +22,8 @@ from model.scenario.criteria import Criteria
 from model.scenario.faults import KillProcess
 from model.scenario.replies import RequestReply
 from model.values import replace
+from node.core.database.records import Group
+from node.core.leader.failback import Failbacks
 from orchestrator.waiting import RealClock
 from runs.chaos import attacker
 from runs.chaos.design import AssessedDesign
@@ -595,6 +600,45 @@ def test_cluster_without_live_migration_may_save_a_large_vm_to_move_it_or_fail_i
     verdict = simulated_chaos(lab, replace(SHORT, kinds=(kind,), targets=("V1" if kind == "move" else "H1",)))
     assert verdict.problems == []
     assert max(gap.seconds for gap in verdict.timeline.clients["V1"].all_gaps) > 300
+
+
+FAILS_BACK_IN_A_WORKGROUP = """
+cluster = { name = "FAILBACK", profile = "ws2022" }
+properties = { workgroup = true }
+node = [{ name = "H1" }, { name = "H2" }, { name = "H3" }]
+lun = [{ id = 2, size = "64 MiB" }, { id = 3, size = "64 MiB" }]
+vm = [
+    { name = "V1", lun = 2, owner = "H1", memory_mb = 2048, preferred = ["H1"], auto_failback = true },
+    { name = "V2", lun = 3, owner = "H1", memory_mb = 4096 },
+]
+"""
+
+
+@pytest.mark.search
+def test_failback_that_begins_after_the_lab_looks_healthy_belongs_to_the_repair(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The leader may learn of a repair after the run does. Here its failbacks always begin 4 s late."""
+    update = Failbacks.update
+    seen_at: dict[NodeId, Instant] = {}
+
+    def update_late(self: Failbacks, now: Instant, able: Mapping[NodeId, int], groups: Iterable[Group]) -> None:
+        for node in seen_at.keys() - able.keys():
+            del seen_at[node]
+        known = {node: count for node, count in able.items() if now - seen_at.setdefault(node, now) >= 4 * US_PER_S}
+        update(self, now, known, groups)
+
+    monkeypatch.setattr(Failbacks, "update", update_late)
+    lab = parse("failback", FAILS_BACK_IN_A_WORKGROUP + TOGETHER).lab
+    verdict = simulated_chaos(lab, replace(SHORT, seconds=200, kinds=("cut-array",), targets=("H1",)))
+    timeline = verdict.timeline
+    assert verdict.problems == []
+    first, second, *_ = timeline.root_faults()
+    for client in ("V1", "V2"):
+        failback = next(gap for gap in timeline.clients[client].all_gaps if gap.begin_s > timeline.recoveries[0].at_s)
+        assert failback.seconds > 30
+        assert timeline.causes(client, failback) == [first]
+        assert second.began.at_s > failback.end_s
 
 
 def test_cut_that_can_tie_the_votes_needs_risky() -> None:

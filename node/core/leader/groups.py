@@ -402,11 +402,11 @@ class GroupPlanner:
             return None
         home = self._database().members.get(group.home)
         found = self.failbacks.target(now, group, self._candidates, home)
-        if found is None or self._plan.lead(group, found[:1]) is None:
+        if found is None or self._plan.lead(group, found[:1], FactCode.FAILBACK) is None:
             return None
         self.failbacks.done(group)
         kind = failing_back_by(group.definition.policy, self._settings.now)
-        return BeginMove(group.name, group.fencing_token, *found, kind=kind)
+        return BeginMove(group.name, group.fencing_token, *found, kind=kind, code=FactCode.FAILBACK)
 
     def _failed(self, now: Instant, group: Group, nodes: int) -> AssignGroup | None:
         able = self._candidates.groups

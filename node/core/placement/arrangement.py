@@ -18,6 +18,7 @@ from typing import Final
 
 from model.cluster.definition import Role
 from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId
+from model.history.fact_codes import FactCode
 from model.values import Value, replace
 from node.core.database.records import Group
 from node.core.interface.commands import AssignGroup, BeginMove, Command
@@ -153,8 +154,11 @@ class Arrangement:
         """Return the running groups that must leave a group's owner with it, and that this plan may move."""
         return [other for other in self._movable(group, together=True) if other.owner == group.owner]
 
-    def lead(self, group: Group, targets: Sequence[NodeId]) -> NodeId | None:
-        """Return the first of `targets` that a group can move to, alone or with the groups that must accompany it."""
+    def lead(self, group: Group, targets: Sequence[NodeId], code: FactCode = FactCode.NONE) -> NodeId | None:
+        """Return the first of `targets` that a group can move to, alone or with the groups that must accompany it.
+
+        The moves of those groups get `code`.
+        """
         for node in targets:
             if obstacle(group.definition, node, self.nodes) is None:
                 return node
@@ -166,7 +170,7 @@ class Arrangement:
         found = self._search.find(seekers, self.nodes)
         if found is None:
             return None
-        self._displace(running, found)
+        self._displace(running, found, code)
         return found[group.name]
 
     def rejoin(self, group: Group) -> BeginMove | None:
@@ -260,7 +264,7 @@ class Arrangement:
         self._displace(moved, found)
         return Choice(found[group.name], tuple(sorted(seekers[0].nodes)), rule)
 
-    def _displace(self, running: Sequence[Group], found: Mapping[str, NodeId]) -> None:
+    def _displace(self, running: Sequence[Group], found: Mapping[str, NodeId], code: FactCode = FactCode.NONE) -> None:
         for other in running:
             if found[other.name] != other.owner:
                 self._count(other.definition, found[other.name])
@@ -268,7 +272,7 @@ class Arrangement:
                 if obstacle(other.definition, move.target, self.nodes, SHARED_LIMITS) is Obstacle.PROCESSOR:
                     cause = f"{move.cause}, and it cannot migrate to the processor of {self.nodes.name(move.target)}"
                     move = replace(move, kind=MoveKind.SHUTDOWN_FORCE, cause=cause)
-                self._moves[other.name] = move
+                self._moves[other.name] = replace(move, code=code)
 
     def _problem(
         self, group: Group, why: PlacementCause, leave: bool, running: Sequence[Group], placed_names: Sequence[str]
