@@ -521,10 +521,12 @@ class Attacker:
 
     async def _until_healthy(self, *, as_operator: bool) -> None:
         """Wait until the lab is healthy and every client is served, and record the result."""
-        self._schedule_recovery()
+        limit_s = max(self._recovery_s, self._present_limit_s())
+        self._schedule_recovery(limit_s)
         began_s = self._clock.now_s()
         report_at_s = began_s + REPORT_EVERY_S
         while True:
+            limit_s = max(limit_s, self._present_limit_s())
             problems = []
             for cluster in self._clusters:
                 state = await cluster.state(clients=True)
@@ -536,9 +538,9 @@ class Attacker:
                 if as_operator:
                     await self._readmit(cluster, state)
             if not problems:
-                left_s = began_s + self._recovery_s - self._clock.now_s()
+                left_s = began_s + limit_s - self._clock.now_s()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
-            if not problems or self._clock.now_s() - began_s >= self._recovery_s:
+            if not problems or self._clock.now_s() - began_s >= limit_s:
                 self._recorder.history.add(RecoveryEnded(began_s, tuple(problems), at_s=self._clock.now_s()))
                 self.is_unrecovered = bool(problems)
                 return
@@ -546,6 +548,13 @@ class Attacker:
                 self._recorder.say(f"  waiting for a healthy lab ({health.summarize(problems, limit=3)})")
                 report_at_s += REPORT_EVERY_S
             await self._clock.sleep(POLL_S)
+
+    def _present_limit_s(self) -> float:
+        """Return how long the groups may take now, as when one waits for a set. A user's own limit never grows."""
+        criteria = self._timeline.began.criteria
+        if criteria is not None and criteria.max_recovery_s:
+            return 0.0
+        return max(self._recorder.recovery_limit_s(0.0), self._recorder.restoring_limit_s())
 
     async def _start_manual_groups(self, cluster: ChaosCluster, state: health.LabState) -> list[str]:
         """Start the groups that a fault has left offline because they do not start by themselves. Describe them."""
@@ -603,7 +612,7 @@ class Attacker:
                     await _try_once(cluster, op.Online(name, "resource"))
                     self._recorder.note(f"{role.name} ran without {name!r}, which this run brought online again")
 
-    def _schedule_recovery(self) -> None:
+    def _schedule_recovery(self, limit_s: float) -> None:
         """Record the retries of resources whether or not they are needed now, because a replay may need them."""
         retries = []
         if (witness := self._clusters[0].definition.file_witness) is not None:
@@ -615,7 +624,7 @@ class Attacker:
             self._schedule.wait(self.detection_s)
         for retry in retries:
             self._schedule.action(Submit(retry, retry=True))
-        self._schedule.expect(self._recovery_s, healthy=True)
+        self._schedule.expect(limit_s, healthy=True)
 
 
 def _addresses_without_failover(role: Role) -> list[str]:

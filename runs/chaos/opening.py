@@ -145,7 +145,7 @@ class Opening:
             return []
         if failure.prediction is Prediction.SURVIVES:
             await self._attacker.pause(2 * self._attacker.detection_s)
-            if await self._attacker.until_failed_over():
+            if await self._attacker.until_failed_over() and await self._until_preempted_return():
                 await self._attacker.check_programs()
                 return []
         else:
@@ -164,6 +164,17 @@ class Opening:
             recorder.say(f"  still down: {listed(down)}")
             await recorder.explain(down[0])  # now, because the repair removes the cause
         return down
+
+    async def _until_preempted_return(self) -> bool:
+        """Wait for the VMs that have made room for a failover. Return False if one is not served in time."""
+        recorder = self._recorder
+        await recorder.read_facts()
+        preempted = recorder.timeline.preempted_since(recorder.timeline.last_change_s)
+        if not preempted or self._stop.is_set():
+            return True
+        limit_s = recorder.default_limit_s(0.0)
+        self._schedule.expect(limit_s + recorder.restoring_limit_s(), served=tuple(preempted))
+        return set(preempted).isdisjoint(await recorder.until_served(limit_s))
 
     def _address_check_s(self) -> float:
         """Return how long the IP addresses of roles may take to notice a lost network."""

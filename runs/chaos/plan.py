@@ -172,7 +172,7 @@ def _note_limits(
     if not has_migration_network(hosts):
         recorder.note("no network allows live migration, so drains and moves save each VM")
     if any(group_set.after for group_set in hosts.definition.sets):
-        recorder.note("a failover here does not wait for group sets, so it may take longer on Windows Server")
+        recorder.note("a failover that finds a host does not wait for group sets, so Windows Server may take longer")
     tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
     if untried := {attack.kind for attack in possible} - tried:
         recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")

@@ -7,7 +7,7 @@ from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.hardware import start_problem
 from model.cluster.identity import share_server
 from model.cluster.move_types import failing_back_by, saving_us
-from model.cluster.policy import Policy, Priority
+from model.cluster.policy import GroupSet, Policy, Priority
 from model.cluster.properties import resiliency_us
 from model.cluster.resources import SCRIPT
 from model.cluster.vocabulary import US_PER_S, GroupState, MoveKind, NodeId, NodeState, ResourceState, VolumeState
@@ -159,6 +159,7 @@ class GroupConditions:
         self._properties = cluster.properties
         self._queue_ms = _queue_ms(cluster.definition.groups, cluster.properties.concurrent_starts)
         self._saving_us = _saving_us(cluster)
+        self._order_waits_us: dict[str, int] = {}
         leaving = [group.name for group in cluster.groups if group.desired_online]
         self._making_way_us = max((self._saving_us.get(name, 0) for name in leaving), default=0)
         volumes = () if cluster.best is None else cluster.best.volumes
@@ -170,10 +171,11 @@ class GroupConditions:
         """Return a group's condition. `extra_s` is real time that it needs besides the cluster's timers."""
         role = followed.role
         coordinators = {self._coordinators[lun] for lun in role.luns if lun in self._coordinators}
-        room_us = 0 if group.problem is None else self._making_way_us  # it may wait for another VM to be saved
+        # A group that is held up may wait for another VM to be saved, or for its group sets.
+        held_us = 0 if group.problem is None else self._making_way_us + self._order_us(role.name)
         return GroupCondition(
             host=self._cluster.node_name(group.owner) if group.owner else "",
-            allowed_s=round(self._allowed_s(role, group.policy) + room_us / US_PER_S + extra_s, 1),
+            allowed_s=round(self._allowed_s(role, group.policy) + held_us / US_PER_S + extra_s, 1),
             wanted=followed.is_wanted(group),
             stranded=self._why_stranded(group),
             obstacle=self._obstacle(group),
@@ -228,6 +230,34 @@ class GroupConditions:
     def _start_us(self, role: Role) -> int:
         """Return how long a group may take to start: its boot, and its wait for those that a host starts first."""
         return self._timing.of_ms(self._queue_ms + _start_ms(role))
+
+    def _order_us(self, name: str) -> int:
+        """Return how long a group may wait for the sets that its own sets start after."""
+        if name in self._order_waits_us:
+            return self._order_waits_us[name]
+        self._order_waits_us[name] = self._timing.group_dependency  # a group in several sets can wait for itself
+        sets = {group_set.name: group_set for group_set in self._cluster.definition.sets}
+        longest_us = 0
+        for own in sets.values():
+            for earlier in own.after if name in own.groups else ():
+                longest_us = max(longest_us, self._set_ready_us(sets[earlier]))
+        self._order_waits_us[name] = min(longest_us, self._timing.group_dependency)
+        return self._order_waits_us[name]
+
+    def _set_ready_us(self, group_set: GroupSet) -> int:
+        """Return how long it may take until the sets that depend on this one can start."""
+        online_us = 0
+        for role in self._cluster.definition.groups:
+            group = self._cluster.group(role.name) if role.name in group_set.groups else None
+            if group is None or group.state is GroupState.ONLINE:
+                continue
+            if not group.desired_online:
+                return self._timing.group_dependency
+            restoring_us = 2 * self._saving_us.get(role.name, 0)
+            starting_us = round(self._allowed_s(role, group.policy) * US_PER_S) + restoring_us
+            online_us = max(online_us, self._order_us(role.name) + starting_us)
+        delay_ms = group_set.startup_delay_ms if group_set.trigger_delay else 0
+        return online_us + self._timing.of_ms(delay_ms)
 
     def _why_stranded(self, group: GroupView) -> str:
         if not group.clustered:

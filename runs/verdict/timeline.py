@@ -561,6 +561,10 @@ class RunTimeline:
         until_s = min(gap.end_s, self.faults[fault.fault].recovered_s)
         return [at_s for at_s in self._preemptions_s.get(client, ()) if since_s <= at_s <= until_s]
 
+    def preempted_since(self, since_s: float) -> list[str]:
+        """Return the groups that have had to make room for another since a time."""
+        return [group for group, times_s in self._preemptions_s.items() if max(times_s) >= since_s]
+
     def _has_needed_cluster(self, client: str, period: Gap) -> bool:
         """Return True if a group of the hosts has waited for a decision or for quorum, which any host can delay."""
         hosts = self.clusters[rec.HOSTS]

@@ -794,3 +794,34 @@ def test_last_line_says_if_a_pass_holds_only_for_the_present_placement(host_gb: 
     verdict = simulated_chaos(design([f'memory = "{host_gb} GB"'] * 3, vms, SHARE, TWO_PATHS), SHORT)
     assert verdict.outcome is PASSED
     assert ("only for the present placement" in verdict.headline) is is_limited
+
+
+def with_start_order(first: str, second: str) -> Lab:
+    """Return a lab in which V1, after the loss of H1, takes the place of V2, which then fits only on H3."""
+    hosts = ["memory_mb = 8192", "memory_mb = 8192", "memory_mb = 4096"]
+    vms = [
+        f'{ON_H1}, priority = "high", memory_mb = 7168, boot_delay_ms = 60000',
+        'owner = "H2", priority = "low", memory_mb = 2048, boot_delay_ms = 60000',
+    ]
+    sets = [
+        f'[[set]]\nname = "First"\ngroups = ["{first}"]\nstartup_delay_ms = 300000',
+        f'[[set]]\nname = "Second"\ngroups = ["{second}"]\nafter = ["First"]',
+    ]
+    properties = "[properties]\nResiliencyDefaultPeriod = 0\nGroupDependencyTimeout = 86400"
+    return with_accepted_drains(design(hosts, vms, TWO_PATHS, *sets, properties, profile="ws2022"))
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(("first", "second"), [("V2", "V1"), ("V1", "V2")])
+def test_preemption_within_a_start_order_happens_once_and_both_vms_return_before_the_repair(
+    first: str, second: str
+) -> None:
+    verdict = simulated_chaos(with_start_order(first, second), replace(SHORT, seconds=0.001))
+    assert verdict.problems == []
+    opening, *_ = verdict.timeline.root_faults()
+    assert opening.began.text == "kill H1"
+    for client in ("V1", "V2"):
+        gaps = verdict.timeline.clients[client].joined_gaps()
+        (gap,) = [gap for gap in gaps if gap.begin_s < opening.repaired_s and gap.seconds > 1]
+        assert gap.end_s <= opening.repaired_s
+        assert (gap.seconds > 300) == (client == second == "V2")

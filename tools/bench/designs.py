@@ -18,6 +18,7 @@ from analysis.assess import acceptance, engine
 from analysis.assess.advice import advise
 from analysis.assess.chaos import simulated_chaos
 from analysis.assess.result import Verdict
+from model.cluster.policy import GroupSet
 from model.formats.toml_writer import format_entry
 from model.lab.embedded import at_time_scale
 from model.lab.lab import Lab
@@ -60,6 +61,8 @@ def random_design(seed: int) -> Lab:
         lab = _with_missing_switch(lab, rng)
     if rng.random() < 0.15:
         lab = _with_slow_policies(lab)
+    if rng.random() < 0.25:
+        lab = _with_start_order(lab, rng)
     variant = VARIANTS[seed % len(VARIANTS)]
     if variant == "as drawn":
         return lab
@@ -88,6 +91,15 @@ def _with_slow_policies(lab: Lab) -> Lab:
         vms.append(replace(vm, role=role))
     workgroup = lab.properties.profile in ("ws2019", "ws2022")
     return replace(lab, vms=tuple(vms), properties=replace(lab.properties, concurrent_starts=1, workgroup=workgroup))
+
+
+def _with_start_order(lab: Lab, rng: random.Random) -> Lab:
+    """Let up to three VMs start one after another, whatever their priorities are."""
+    sets: list[GroupSet] = []
+    for vm in rng.sample(lab.vms, min(3, len(lab.vms))):
+        after = (sets[-1].name,) if sets else ()
+        sets.append(GroupSet(f"Set{len(sets)}", (vm.name,), after, rng.choice((0, 20_000, 120_000))))
+    return replace(lab, sets=tuple(sets))
 
 
 def _weakness_names(lab: Lab) -> set[str]:

@@ -251,7 +251,9 @@ class GroupPlanner:
         return [group for group in groups if not group.waiting]
 
     def balance(self, database: Database, nodes: Candidates) -> Iterator[BeginMove]:
-        """Yield the moves that relieve overloaded nodes."""
+        """Yield the moves that relieve overloaded nodes. The balancer only uses live migration, and saves no VM."""
+        if not self._settings.now.migrates_live:
+            return
         movable = [
             group
             for group in database.groups.values()
@@ -542,6 +544,7 @@ class GroupPlanner:
         self._preempted.extend(room.preempted)
         for member in (group, *partners):
             self._plan.reserve(member, room.node)
+            self._order.release(member)
         return True
 
     def _may_yield_to(self, group: Group) -> list[Group]:

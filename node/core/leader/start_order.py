@@ -6,7 +6,7 @@ in the Failover Cluster API reference.
 
 from model.cluster.policy import GroupSet
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import GroupState, Instant
+from model.cluster.vocabulary import FencingToken, GroupState, Instant
 from node.core.database.database import Database
 from node.core.database.records import Group
 
@@ -18,6 +18,7 @@ class StartOrder:
         self._timing = timing
         self._online_since: dict[str, Instant] = {}
         self._waiting_since: dict[str, Instant] = {}
+        self._released: dict[str, FencingToken] = {}  # the groups that do not wait for their next start
         self._index(sets)
 
     def _index(self, sets: tuple[GroupSet, ...]) -> None:
@@ -34,6 +35,7 @@ class StartOrder:
         """Reset for a new term."""
         self._online_since = {}
         self._waiting_since = {}
+        self._released = {}
 
     def update(self, now: Instant, database: Database) -> None:
         """Record which sets are online."""
@@ -47,11 +49,23 @@ class StartOrder:
                 self._online_since.pop(group_set.name, None)
         for name in [name for name in self._waiting_since if name not in database.groups or database.groups[name].runs]:
             del self._waiting_since[name]
+        for name in list(self._released):
+            group = database.groups.get(name)
+            if group is None or not group.desired or group.fencing_token != self._released[name]:
+                del self._released[name]
+
+    def release(self, group: Group) -> None:
+        """Let a group that has preempted others start without a further wait.
+
+        It could otherwise wait for a group that it has preempted, which would take the memory back in the meantime.
+        """
+        if self._after.get(group.name):
+            self._released[group.name] = group.fencing_token
 
     def wait(self, now: Instant, group: Group) -> tuple[str, Instant] | None:
         """Return what a group is waiting for and when the wait will end at the latest, or None if it may start."""
         after = self._after.get(group.name)
-        if not after:
+        if not after or group.name in self._released:
             return None
         ends = Instant(self._waiting_since.setdefault(group.name, now) + self._timing.group_dependency)
         if now >= ends:
