@@ -5,8 +5,8 @@ the VMs, and `verdicts` whether another order of placement could end differently
 cover, and labs with a guest cluster, take the first two answers from the full simulation.
 """
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import chain
@@ -36,6 +36,8 @@ from .verdicts import NO_OWNERS, ConditionRun, failed_starts, result_of
 
 INTERIM_GROWTH: Final = 1.1
 """An interim result is reported when the number of cases has grown by this factor, which bounds their cost."""
+MAX_FAILBACK_PLACEMENTS: Final = 8
+"""How many of the placements that failbacks can lead to are assessed. The first has all the failbacks that fit now."""
 ANY_HOST: Final = (
     "A VM that has no `owner`, or may not fit on it, can be on any host before the failure. Set `owner` to where each "
     "VM runs."
@@ -49,19 +51,21 @@ GUESTS_MAY_MEET: Final = (
 class Assessor:
     """A lab that has started, and answers for any number of its cases.
 
-    A case is survived only if it still is after one round of the load balancer, unless the lab `is_balanced` already.
+    A case is survived only if it still is after one round of the load balancer, and after the failbacks that are still
+    to come. Neither is considered if the lab `has_moved` that way already.
 
     Attributes:
         own_placement: Where hvcluster runs the VMs before any case.
         placement: What the verdicts start from. Without `start`, VMs float unless the lab file says where they run.
         already_down: The VMs that should run but do not.
         balancer_moves: The new host of each VM that the load balancer would move from that placement.
+        failback_moves: The same for the VMs that can fail back, or that a rule ties to those.
 
     Raises:
         NoQuorum: The cluster has no quorum to begin with.
     """
 
-    def __init__(self, lab: Lab, start: StartState | None = None, *, is_balanced: bool = False) -> None:
+    def __init__(self, lab: Lab, start: StartState | None = None, *, has_moved: bool = False) -> None:
         is_placed = start is not None and start.is_placed
         self._given_start = start
         start = with_failed_parts(lab, start)
@@ -82,21 +86,55 @@ class Assessor:
         running = {*started.placement.owners(), *floating} - {vm.name for vm in self.already_down}
         self._witness_doubt = why_witness_is_doubtful(lab, start, running)
         self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
-        moves = started.balancing if lab.properties.auto_balancer_mode and not is_balanced else ()
+        moves = started.balancing if lab.properties.auto_balancer_mode and not has_moved else ()
         self.balancer_moves = {move.group: move.target for move in moves if move.group not in floating}
+        self.failback_moves = {move.group: move.target for move in started.failbacks if move.group not in floating}
+        self._has_moved = has_moved
 
     @cached_property
     def _balanced(self) -> Assessor:
         """The assessor of the placement that the load balancer leads to."""
-        return Assessor(_with_owners(self._lab, self.balancer_moves), self._given_start, is_balanced=True)
+        return self._after(self.balancer_moves)
 
-    def _balancer_risks(self, case: FailureCase) -> tuple[str, ...]:
-        """Return a sentence if the load balancer, by itself, ends the placement in which a case is survived."""
-        if not self.balancer_moves or self._balanced.survives(case):
-            return ()
-        moves = listed([f"{name} to {self._cluster.node_name(host)}" for name, host in self.balancer_moves.items()])
-        remedy = "Add memory, or set `auto_balancer_mode = 0`."
-        return (f"The load balancer will move {moves}, and the cluster may then not survive this. {remedy}",)
+    @cached_property
+    def _failed_back(self) -> list[tuple[Mapping[str, NodeId], Assessor]]:
+        """The moves of each placement that failbacks can lead to, and its assessor. One may make room for another."""
+        found: list[tuple[Mapping[str, NodeId], Assessor]] = []
+        ahead = deque(() if self._has_moved else self._next_failbacks({}))
+        while ahead and len(found) < MAX_FAILBACK_PLACEMENTS:
+            moves = ahead.popleft()
+            if any(moves == known for known, _ in found):
+                continue
+            assessor = self._after(moves)
+            found.append((moves, assessor))
+            ahead.extend(assessor._next_failbacks(moves))
+        return found
+
+    def _next_failbacks(self, earlier: Mapping[str, NodeId]) -> Iterator[Mapping[str, NodeId]]:
+        """Yield the `earlier` moves with all failbacks, and then with each one that no rule ties to another VM."""
+        if self.failback_moves:
+            yield {**earlier, **self.failback_moves}
+        for name, host in self.failback_moves.items():
+            if not self.placement.nodes.bonds.get(name):
+                yield {**earlier, name: host}
+
+    def _after(self, moves: Mapping[str, NodeId]) -> Assessor:
+        return Assessor(_with_owners(self._lab, moves), self._given_start, has_moved=True)
+
+    def _risks_of_moves(self, case: FailureCase) -> tuple[str, ...]:
+        """Return a sentence if the cluster, by itself, ends the placement in which a case is survived."""
+        if self.balancer_moves and not self._balanced.survives(case):
+            remedy = "Add memory, or set `auto_balancer_mode = 0`."
+            return (self._describe_risk("The load balancer", self.balancer_moves, remedy),)
+        for moves, assessor in self._failed_back:
+            if not assessor.survives(case):
+                remedy = "Add memory, or change `preferred` or `auto_failback`."
+                return (self._describe_risk("Failback", moves, remedy),)
+        return ()
+
+    def _describe_risk(self, mover: str, moves: Mapping[str, NodeId], remedy: str) -> str:
+        described = listed([f"{name} to {self._cluster.node_name(host)}" for name, host in moves.items()])
+        return f"{mover} will move {described}, and the cluster may then not survive this. {remedy}"
 
     @cached_property
     def _simulator(self) -> Simulator:
@@ -125,7 +163,7 @@ class Assessor:
             and never_short(self.placement, losses)
             and not any(failed_starts(self.placement, losses))
         ):
-            return not self._balancer_risks(case)
+            return not self._risks_of_moves(case)
         return self.result(case).survives
 
     def result(self, case: FailureCase) -> CaseResult:
@@ -145,7 +183,7 @@ class Assessor:
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))
         if result.survives:
-            result = replace(result, not_assessed=self._balancer_risks(case))
+            result = replace(result, not_assessed=self._risks_of_moves(case))
         result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
         return qualify(self._lab, self._timing, result, self._witness_doubt)
 

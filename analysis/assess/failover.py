@@ -140,6 +140,7 @@ class Failovers:
         self.placement = placement_of(self._cluster, database, nodes, self._restart_mb)
         self.balancing = tuple(leader.planner.balance(database, nodes))
         """The moves that the load balancer makes from that placement, if it is on."""
+        self.failbacks = leader.planner.future_failbacks(database)
 
         self._sources: dict[str, NodeId] = {}  # the host of each group that serves before any case
         self._special: set[NodeId] = set()  # the hosts whose VMs need more than free memory elsewhere

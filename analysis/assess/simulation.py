@@ -63,6 +63,7 @@ class Simulator:
         self.placement = placement_of(self._cluster, database, nodes, restart_mb_of(lab))
         self.balancing = tuple(leader.core.group_planner.balance(database, nodes))
         """The moves that the load balancer makes from that placement, if it is on."""
+        self.failbacks = leader.core.group_planner.future_failbacks(database)
 
     def _boot(self, setup: tuple[Action, ...]) -> Trial:
         trial = Trial(self._lab, self._plain_s)

@@ -309,6 +309,8 @@ class Attacker:
         # A failback may still be under way, and the cluster refuses a second move of the same group.
         if isinstance(attacks[0].action, Submit):
             await self._until_moves_end(self._clusters[attacks[0].cluster])
+        if self._stop.is_set():  # during one of those waits
+            return
         survivable = len(attacks) == 1 and not attacks[0].risk
         active: list[_ActiveAttack] = []
         try:

@@ -825,3 +825,28 @@ def test_preemption_within_a_start_order_happens_once_and_both_vms_return_before
         (gap,) = [gap for gap in gaps if gap.begin_s < opening.repaired_s and gap.seconds > 1]
         assert gap.end_s <= opening.repaired_s
         assert (gap.seconds > 300) == (client == second == "V2")
+
+
+def with_failbacks(*vms: str) -> Lab:
+    """Return a lab in which V1 needs most of H2 or H3 if H1 fails. The other `vms` fail back at night."""
+    policy = "auto_failback = true, failback_window = [3, 5]"
+    every = [f"{ON_H1}, memory_mb = 6144", *(f"{vm}, memory_mb = 3072, {policy}" for vm in vms)]
+    return design(["memory_mb = 8192"] * 3, every, TWO_PATHS, profile="ws2019")
+
+
+TO_H3 = 'owner = "H2", preferred = ["H3"]'
+AT_HOME = 'owner = "H2", preferred = ["H2"]'
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("other", [AT_HOME, TO_H3], ids=["only failback", "first of two failbacks"])
+def test_design_does_not_pass_if_a_coming_failback_takes_the_room_for_a_failover(other: str) -> None:
+    lab = with_failbacks(TO_H3, other)
+    result = result_of(lab, "host H1")
+    assert not result.survives
+    assert "Failback will move V2 to H3, and" in result.not_assessed[0]
+    assert simulated_chaos(lab, SHORT).outcome is INCONCLUSIVE
+
+
+def test_design_survives_if_it_still_has_room_after_a_coming_failback() -> None:
+    assert result_of(with_failbacks(TO_H3), "host H1").survives

@@ -6,7 +6,7 @@ any other.
 Source: "AutoFailbackType", "FailbackWindowStart" and "FailbackWindowEnd" in the Failover Cluster API reference.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from model.cluster.policy import Policy
@@ -58,7 +58,7 @@ class Failbacks:
             return group.home, f"failback: {nodes.name(group.home)} is available again after its drain"
         if group.name not in self._pending:
             return None
-        node = next((node for node in self._better(group) if node in able), None)
+        node = self.better_owner(group, able)
         if node is None:
             self._pending.discard(group.name)
             return None
@@ -75,6 +75,10 @@ class Failbacks:
             return True
         hour = (now - self.midnight) // US_PER_HOUR % 24
         return start <= hour < end if start < end else hour >= start or hour < end
+
+    def better_owner(self, group: Group, able: Container[NodeId]) -> NodeId | None:
+        """Return the first of the `able` nodes that a group prefers to its owner, or None."""
+        return next((node for node in self._better(group) if node in able), None)
 
     @staticmethod
     def _better(group: Group) -> tuple[NodeId, ...]:

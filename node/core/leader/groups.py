@@ -265,6 +265,20 @@ class GroupPlanner:
             cause = f"the load on {nodes.name(group.owner)} exceeds AutoBalancerLevel"
             yield BeginMove(group.name, group.fencing_token, node, cause, kind=MoveKind.LIVE)
 
+    def future_failbacks(self, database: Database) -> list[BeginMove]:
+        """Return the moves that follow once all failback windows have opened, and all preferred owners restarted."""
+        nodes = self.candidates(database)
+        plan = Arrangement(nodes, database.groups)
+        commands: list[Command] = []
+        for group in _by_priority([group for group in database.groups.values() if self._settled(group)]):
+            if not group.definition.policy.auto_failback or plan.goes_along(group):
+                continue
+            target = self.failbacks.better_owner(group, nodes.groups)
+            if target is not None and plan.lead(group, (target,)) is not None:
+                plan.take(group, target)
+                commands.append(BeginMove(group.name, group.fencing_token, target, "failback"))
+        return [command for command in plan.settle(commands) if isinstance(command, BeginMove)]
+
     def _group(
         self, now: Instant, database: Database, group: Group, down: dict[NodeId, NodeDown]
     ) -> AssignGroup | BeginMove | CancelMigration | None:
