@@ -38,6 +38,10 @@ INTERIM_GROWTH: Final = 1.1
 """An interim result is reported when the number of cases has grown by this factor, which bounds their cost."""
 MAX_FAILBACK_PLACEMENTS: Final = 8
 """How many of the placements that failbacks can lead to are assessed. The first has all the failbacks that fit now."""
+TOO_MANY_FAILBACKS: Final = (
+    "Coming failbacks can lead to too many placements to try, and the cluster may not survive this in some. Add "
+    "memory, or move those VMs to their preferred owners."
+)
 ANY_HOST: Final = (
     "A VM that has no `owner`, or may not fit on it, can be on any host before the failure. Set `owner` to where each "
     "VM runs."
@@ -98,10 +102,13 @@ class Assessor:
 
     @cached_property
     def _failed_back(self) -> list[tuple[Mapping[str, NodeId], Assessor]]:
-        """The moves of each placement that failbacks can lead to, and its assessor. One may make room for another."""
+        """The moves of each placement that failbacks can lead to, and its assessor. One may make room for another.
+
+        The list has one more than MAX_FAILBACK_PLACEMENTS if that limit has cut it short.
+        """
         found: list[tuple[Mapping[str, NodeId], Assessor]] = []
         ahead = deque(() if self._has_moved else self._next_failbacks({}))
-        while ahead and len(found) < MAX_FAILBACK_PLACEMENTS:
+        while ahead and len(found) <= MAX_FAILBACK_PLACEMENTS:
             moves = ahead.popleft()
             if any(moves == known for known, _ in found):
                 continue
@@ -121,8 +128,11 @@ class Assessor:
     def _after(self, moves: Mapping[str, NodeId]) -> Assessor:
         return Assessor(_with_owners(self._lab, moves), self._given_start, has_moved=True)
 
-    def _risks_of_moves(self, case: FailureCase) -> tuple[str, ...]:
-        """Return a sentence if the cluster, by itself, ends the placement in which a case is survived."""
+    def _risks_of_moves(self, case: FailureCase, losses: Iterable[Sequence[HostLoss]]) -> tuple[str, ...]:
+        """Return a sentence if the cluster, by itself, ends the placement in which a case is survived.
+
+        `losses` has the hosts that the case takes away, for each of its runs.
+        """
         if self.balancer_moves and not self._balanced.survives(case):
             remedy = "Add memory, or set `auto_balancer_mode = 0`."
             return (self._describe_risk("The load balancer", self.balancer_moves, remedy),)
@@ -130,7 +140,14 @@ class Assessor:
             if not assessor.survives(case):
                 remedy = "Add memory, or change `preferred` or `auto_failback`."
                 return (self._describe_risk("Failback", moves, remedy),)
+        is_cut_short = len(self._failed_back) > MAX_FAILBACK_PLACEMENTS
+        if is_cut_short and not all(self._anywhere.survives(tuple(lost)) for lost in losses):
+            return (TOO_MANY_FAILBACKS,)
         return ()
+
+    @cached_property
+    def _anywhere(self) -> AnyPlacement:
+        return AnyPlacement(self._lab, self.own_placement)
 
     def _describe_risk(self, mover: str, moves: Mapping[str, NodeId], remedy: str) -> str:
         described = listed([f"{name} to {self._cluster.node_name(host)}" for name, host in moves.items()])
@@ -163,7 +180,7 @@ class Assessor:
             and never_short(self.placement, losses)
             and not any(failed_starts(self.placement, losses))
         ):
-            return not self._risks_of_moves(case)
+            return not self._risks_of_moves(case, [losses])
         return self.result(case).survives
 
     def result(self, case: FailureCase) -> CaseResult:
@@ -183,7 +200,7 @@ class Assessor:
         if not computed and result.survives:
             result = replace(result, not_assessed=tuple(unsimulated_keys(self._lab, result)))
         if result.survives:
-            result = replace(result, not_assessed=self._risks_of_moves(case))
+            result = replace(result, not_assessed=self._risks_of_moves(case, [run.losses for run in runs]))
         result = replace(result, cuts_vm_network=cuts_vm_network(self._lab, case))
         return qualify(self._lab, self._timing, result, self._witness_doubt)
 
@@ -195,8 +212,7 @@ class Assessor:
         if any(case not in self._losses for case in survived):
             return PlacementScope.TODAY  # the full simulation starts from one placement
         distinct = dict.fromkeys(chain.from_iterable(self._losses[case] for case in survived))
-        anywhere = AnyPlacement(self._lab, self.own_placement)
-        return PlacementScope.ANY if all(map(anywhere.survives, distinct)) else PlacementScope.TODAY
+        return PlacementScope.ANY if all(map(self._anywhere.survives, distinct)) else PlacementScope.TODAY
 
     def _from_any_placement(self, run: ConditionRun) -> ConditionRun:
         nodes = replace(self.placement.nodes, groups=run.placement.nodes.groups)

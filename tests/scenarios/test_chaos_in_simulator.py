@@ -850,3 +850,13 @@ def test_design_does_not_pass_if_a_coming_failback_takes_the_room_for_a_failover
 
 def test_design_survives_if_it_still_has_room_after_a_coming_failback() -> None:
     assert result_of(with_failbacks(TO_H3), "host H1").survives
+
+
+@pytest.mark.parametrize(("first_mb", "survives"), [(7168, False), (1024, True)])
+def test_many_coming_failbacks_need_room_in_every_placement(first_mb: int, survives: bool) -> None:
+    """The large V1 has room after one of the failbacks and after all, but not after two."""
+    small = f"{TO_H3}, memory_mb = 768, auto_failback = true, failback_window = [3, 5]"
+    vms = [f"{ON_H1}, memory_mb = {first_mb}", *[small] * 8]
+    lab = design(["memory_mb = 8192"] * 3, vms, TWO_PATHS, profile="ws2019")
+    assert result_of(lab, "host H1").survives == survives
+    assert result_of(lab, "path A").survives
