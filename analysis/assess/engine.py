@@ -17,6 +17,7 @@ from model.cluster.vocabulary import NodeId
 from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.values import replace
+from node.core.placement.joint_moves import bound
 from sim.faults.run_seed import infrequent_gc
 
 from .any_placement import AnyPlacement
@@ -56,7 +57,7 @@ class Assessor:
     """A lab that has started, and answers for any number of its cases.
 
     A case is survived only if it still is after one round of the load balancer, and after the failbacks that are still
-    to come. Neither is considered if the lab `has_moved` that way already.
+    to come. Each is left out if the lab `is_balanced` or `has_failed_back` already.
 
     Attributes:
         own_placement: Where hvcluster runs the VMs before any case.
@@ -69,7 +70,9 @@ class Assessor:
         NoQuorum: The cluster has no quorum to begin with.
     """
 
-    def __init__(self, lab: Lab, start: StartState | None = None, *, has_moved: bool = False) -> None:
+    def __init__(
+        self, lab: Lab, start: StartState | None = None, *, is_balanced: bool = False, has_failed_back: bool = False
+    ) -> None:
         is_placed = start is not None and start.is_placed
         self._given_start = start
         start = with_failed_parts(lab, start)
@@ -90,15 +93,17 @@ class Assessor:
         running = {*started.placement.owners(), *floating} - {vm.name for vm in self.already_down}
         self._witness_doubt = why_witness_is_doubtful(lab, start, running)
         self._nested_nodes_float = any(node.name in floating for nested in lab.nested[:1] for node in nested.nodes)
-        moves = started.balancing if lab.properties.auto_balancer_mode and not has_moved else ()
+        moves = started.balancing if lab.properties.auto_balancer_mode and not is_balanced else ()
         self.balancer_moves = {move.group: move.target for move in moves if move.group not in floating}
         self.failback_moves = {move.group: move.target for move in started.failbacks if move.group not in floating}
-        self._has_moved = has_moved
+        self._is_balanced = is_balanced
+        self._has_failed_back = has_failed_back
 
     @cached_property
     def _balanced(self) -> Assessor:
         """The assessor of the placement that the load balancer leads to."""
-        return self._after(self.balancer_moves)
+        lab = _with_owners(self._lab, self.balancer_moves)
+        return Assessor(lab, self._given_start, is_balanced=True, has_failed_back=self._has_failed_back)
 
     @cached_property
     def _failed_back(self) -> list[tuple[Mapping[str, NodeId], Assessor]]:
@@ -107,26 +112,24 @@ class Assessor:
         The list has one more than MAX_FAILBACK_PLACEMENTS if that limit has cut it short.
         """
         found: list[tuple[Mapping[str, NodeId], Assessor]] = []
-        ahead = deque(() if self._has_moved else self._next_failbacks({}))
+        ahead = deque(() if self._has_failed_back else self._next_failbacks({}))
         while ahead and len(found) <= MAX_FAILBACK_PLACEMENTS:
             moves = ahead.popleft()
             if any(moves == known for known, _ in found):
                 continue
-            assessor = self._after(moves)
+            lab = _with_owners(self._lab, moves)
+            assessor = Assessor(lab, self._given_start, is_balanced=self._is_balanced, has_failed_back=True)
             found.append((moves, assessor))
             ahead.extend(assessor._next_failbacks(moves))
         return found
 
     def _next_failbacks(self, earlier: Mapping[str, NodeId]) -> Iterator[Mapping[str, NodeId]]:
-        """Yield the `earlier` moves with all failbacks, and then with each one that no rule ties to another VM."""
+        """Yield the `earlier` moves with all failbacks, and then with each one and the VMs that are tied to it."""
         if self.failback_moves:
             yield {**earlier, **self.failback_moves}
-        for name, host in self.failback_moves.items():
-            if not self.placement.nodes.bonds.get(name):
-                yield {**earlier, name: host}
-
-    def _after(self, moves: Mapping[str, NodeId]) -> Assessor:
-        return Assessor(_with_owners(self._lab, moves), self._given_start, has_moved=True)
+        for name in self.failback_moves:
+            tied = {name, *bound(name, self.placement.nodes.bonds, together=True)}
+            yield {**earlier, **{vm: host for vm, host in self.failback_moves.items() if vm in tied}}
 
     def _risks_of_moves(self, case: FailureCase, losses: Iterable[Sequence[HostLoss]]) -> tuple[str, ...]:
         """Return a sentence if the cluster, by itself, ends the placement in which a case is survived.

@@ -6,6 +6,7 @@ The application is a set to which each write adds a unique value, as in Jepsen's
 import math
 from collections.abc import Collection
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final, TypeAlias
 
 from . import records as rec
@@ -156,6 +157,15 @@ class ApplicationTimeline:
     def endpoints_serving_since(self, since_s: float) -> set[str]:
         """Return the endpoints that have acknowledged a write which was sent after this time."""
         return {write.endpoint for write in self.writes.values() if write.sent_s > since_s and not write.error}
+
+    def served_periods(self, endpoint: str) -> list[Gap]:
+        """Return the periods between two acknowledged writes of an endpoint, with no error or gap between them."""
+        writes = [write for write in self.writes.values() if write.endpoint == endpoint]
+        periods = []
+        for earlier, later in pairwise(sorted(writes, key=lambda write: write.at_s)):
+            if not (earlier.error or later.error) and later.at_s - earlier.at_s <= MIN_GAP_S:
+                periods.append(Gap(earlier.at_s, later.at_s))
+        return periods
 
     def _serving_leader(self) -> str:
         """Return the member that has last begun to lead, if it still leads, or else ""."""

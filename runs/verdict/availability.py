@@ -250,11 +250,15 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     limit_s = criteria.max_unexplained_s
     problems = []
     longest_s = 0.0
-    members = () if timeline.application is None else timeline.application.began.members
+    application = timeline.application
+    members = () if application is None else application.began.members
+    only_unready: list[str] = []
     for client, stats in timeline.clients.items():
         cluster = timeline.cluster_of(client)
         if cluster is None:
             continue
+        # A member is not down while it acknowledges writes, although their load may make its probe fail.
+        served = application.served_periods(client) if application is not None and client in members else []
         for gap, parts in stats.joined_gaps_with_parts(timeline.fault_times_s()):
             is_open = parts[-1] == stats.open_gap
             # The user's writes load these guests. The lab file says how long their probes may take.
@@ -264,7 +268,10 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             for part in parts:
                 accounted += _accounted_periods(timeline, client, part)
             # A gap begins at the last success, which is up to one interval before the outage.
-            unexplained_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
+            unready_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
+            unexplained_s = gap.seconds - gap.covered_s(accounted + served) - stats.interval_s
+            if unexplained_s <= limit_s < unready_s and client not in only_unready:
+                only_unready.append(client)
             longest_s = max(longest_s, unexplained_s)
             if unexplained_s <= limit_s:
                 continue
@@ -297,6 +304,8 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     if in_guests:
         tolerated = summarize([result.text for result in in_guests], limit=1)
         text = f"the longest gap of a VM with an unknown cause was {format_seconds(longest_s)}; {tolerated}"
+    if only_unready:
+        text += f"; the readiness probe of {listed(only_unready)} failed for longer, but writes there succeeded"
     return CheckResult(ACCOUNTED, PASSED, text)
 
 

@@ -1,6 +1,7 @@
 """A chaos run in virtual time has the attacks and the verdict of `hvc chaos`."""
 
 from collections.abc import Iterable, Mapping
+from threading import Event
 
 import pytest
 
@@ -21,12 +22,14 @@ from model.scenario.actions import Action, Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillProcess
 from model.scenario.replies import RequestReply
+from model.status.cluster_view import ClusterView
 from model.values import replace
 from node.core.database.records import Group
 from node.core.leader.failback import Failbacks
 from orchestrator.waiting import RealClock
 from runs.chaos import attacker
 from runs.chaos.design import AssessedDesign
+from runs.chaos.lab import ChaosCluster
 from runs.chaos.plan import ChaosPlan
 from runs.recording.schedule import FaultSchedule
 from runs.scenario.lab import Injection
@@ -860,3 +863,38 @@ def test_many_coming_failbacks_need_room_in_every_placement(first_mb: int, survi
     lab = design(["memory_mb = 8192"] * 3, vms, TWO_PATHS, profile="ws2019")
     assert result_of(lab, "host H1").survives == survives
     assert result_of(lab, "path A").survives
+
+
+def test_coming_failback_of_tied_vms_is_also_assessed_without_the_other_failbacks() -> None:
+    failing_back = f"{TO_H3}, auto_failback = true, failback_window = [3, 5]"
+    vms = [f"{failing_back}, memory_mb = 1536", 'owner = "H2", memory_mb = 1536', f"{failing_back}, memory_mb = 3072"]
+    vms.append(f"{ON_H1}, memory_mb = 6144")
+    lab = design(["memory_mb = 8192"] * 3, vms, TWO_PATHS, TOGETHER, profile="ws2022")
+    assert "Failback will move V2 to H3 and V1 to H3, and" in result_of(lab, "host H1").not_assessed[0]
+
+
+def test_load_balancer_is_assessed_after_a_coming_failback() -> None:
+    """V2 overloads H3, and the balancer then moves V3 to H2, which alone had room for V1."""
+    vms = [
+        f"{ON_H1}, memory_mb = 6144",
+        f"{TO_H3}, auto_failback = true, failback_window = [3, 5], memory_mb = 2048, locked_from_moving = true",
+        'owner = "H3", memory_mb = 2560, possible = ["H2", "H3"]',
+        'owner = "H3", memory_mb = 2560, possible = ["H3"]',
+    ]
+    lab = design(["memory_mb = 8192"] * 3, vms, TWO_PATHS, profile="ws2019")
+    assert not result_of(lab, "host H1").survives
+    assert result_of(replace(lab, properties=replace(lab.properties, auto_balancer_mode=0)), "host H1").survives
+
+
+def test_run_that_is_stopped_while_it_waits_for_a_move_injects_no_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    stop = Event()
+    until_moves_end = attacker.Attacker._until_moves_end
+
+    async def stop_meanwhile(self: attacker.Attacker, cluster: ChaosCluster) -> ClusterView:
+        stop.set()
+        return await until_moves_end(self, cluster)
+
+    monkeypatch.setattr(sim_chaos, "Event", lambda: stop)
+    monkeypatch.setattr(attacker.Attacker, "_until_moves_end", stop_meanwhile)
+    verdict = run_chaos(design(["", ""], [ON_H1], DISK, TWO_PATHS), replace(SHORT, kinds=("move",)))
+    assert (verdict.timeline.faults, verdict.outcome) == ({}, INCONCLUSIVE)

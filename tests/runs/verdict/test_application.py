@@ -283,6 +283,26 @@ def test_slow_probe_of_a_member_is_no_outage(member: str, fails: bool, is_busy: 
     assert run.problems().get(ACCOUNTED) == outcome
 
 
+@pytest.mark.parametrize(
+    ("endpoint", "every_s", "error", "is_down"),
+    [("D1", 1, "", False), ("other", 1, "", True), ("D1", 3, "", True), ("D1", 1, "refused", True)],
+    ids=["acknowledges", "only another acknowledges", "acknowledges rarely", "refuses"],
+)
+def test_member_with_a_failing_probe_is_down_unless_it_acknowledges_writes(
+    endpoint: str, every_s: int, error: str, is_down: bool
+) -> None:
+    run = ImaginedRun(Criteria(), kind=rec.ClientKind.READER)
+    run.add(rec.ApplicationBegan(("D1", "other"), ("D1", "other"), ("D1", "other")))
+    run.serve()
+    for value in range(4):
+        run.add(rec.ApplicationWrite(endpoint, run.now_s, value, error))
+        run.down(every_s)
+    run.serve()
+    check = next(check for check in judge(run.end()).checks if check.name == ACCOUNTED)
+    assert check.outcome.value == ("failed" if is_down else "passed")
+    assert ("the readiness probe of D1 failed" in check.text) is not is_down
+
+
 def test_member_that_can_no_longer_be_read_is_not_made_up_for_by_a_late_starter() -> None:
     application = ApplicationTimeline(rec.ApplicationBegan(("a", "b", "c"), ("a", "b", "c"), ("a", "b")))
     assert not application.examine(rec.ApplicationRead(0.0, {"b": (), "c": ()}, {"a": "corrupt"})).is_complete
