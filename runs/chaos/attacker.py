@@ -259,7 +259,7 @@ class Attacker:
                 self._recorder.error("the application acknowledged no write before the next fault")
 
     async def _serve_for(self, seconds: float) -> None:
-        """Wait, and start over after a failback that began only when the lab already looked healthy."""
+        """Wait, and start over after a failback that the cluster has begun in the meantime."""
         await self.pause(seconds)
         if self._timeline.is_failing_back:
             await self._until_healthy(as_operator=False)

@@ -202,8 +202,11 @@ def _opening_failures(
     if unknown:
         recorder.say(f"this run can fail, but it cannot pass: {unknown}")
     spared_once = tuple(dict.fromkeys(spared))
+    limits = design.limits
+    if paused := [group.name for group in hosts.groups if group.desired_online and group.paused]:
+        limits = (*limits, f"paused, and so only assessed: {listed(paused)}")
     at_s = recorder.clock.now_s()
-    recorder.history.add(DesignAssessed(names, accepted, unknown, spared_once, design.limits, at_s=at_s))
+    recorder.history.add(DesignAssessed(names, accepted, unknown, spared_once, limits, at_s=at_s))
     for note in design.notes:
         recorder.note(note)
     return failures

@@ -362,7 +362,7 @@ def _disturbances(timeline: RunTimeline) -> list[Gap]:
     """Return the periods in which a fault could reach the guests, each until the lab had recovered."""
     hosts = timeline.clusters[HOSTS]
     periods = hosts.blocked + [failover.period for failover in hosts.failovers]
-    for fault in timeline.faults.values():
+    for fault in (*timeline.faults.values(), *timeline.failbacks):
         is_harmful = fault.began.impact is not FaultImpact.NONE and not fault.refused
         if is_harmful and timeline.can_affect(fault.began, APPLICATION):
             periods.append(fault.period)

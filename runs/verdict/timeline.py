@@ -25,7 +25,9 @@ BROKEN_VM: Final = "broken-vm"
 LEFT_OFFLINE: Final = "left-offline"
 """The kind of fault for a group that has lost its host, and that the cluster may not start by itself."""
 FAILBACK: Final = "failback"
-"""The kind of fault for the moves with which a chaos run returns the groups to their first hosts."""
+"""The kind of fault for the moves with which a chaos run, or the cluster itself, returns groups to their hosts."""
+_NO_NUMBER: Final = -1
+"""The number of a failback of the cluster's own, which no run has recorded as a fault."""
 OWN_NETWORK: Final = "own-network"
 """The kind of fault that a watch records when the container of its own clients is disconnected from a network."""
 _ROUTINE_FACTS: Final = frozenset(
@@ -72,15 +74,6 @@ class FaultPeriod:
         is_operation = began.onset_s is None and self.repaired_s - began.at_s <= NOTICE_S
         is_state = other.onset_s is not None and (bool(other.client) or other.lun is not None)
         return is_operation and is_state and other.kind == began.kind and abs(other.at_s - began.at_s) <= NOTICE_S
-
-
-@dataclass(frozen=True, slots=True)
-class _Failback:
-    """A failback that the repair of `fault` has set off, and that should end by `due_s`."""
-
-    fault: FaultPeriod
-    old_fencing_token: int
-    due_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +131,9 @@ class RunTimeline:
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self._preemptions_s: defaultdict[str, set[float]] = defaultdict(set)
         self._planned_moves: set[tuple[str, int]] = set()  # the group, and its new fencing token
-        self._failbacks: dict[str, _Failback] = {}  # those under way, by group
+        self.failbacks: list[FaultPeriod] = []
+        """The cluster's own failbacks that have stopped a group. They are not among the `faults`."""
+        self._failing_back: dict[str, tuple[FaultPeriod, int]] = {}  # those under way, and the old fencing token
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
         self.interrupting_moves: list[tuple[str, int]] = []
@@ -260,31 +255,40 @@ class RunTimeline:
             self._left_us[fact.number("peer")] = fact.wall_us
 
     def _failback_began(self, client: str, fencing_token: int, at_s: float) -> None:
-        """Attribute a failback to the last repair, unless that is longer ago than a failover may take."""
+        """Note a failback that stops a group. It accounts for a gap, for as long as such a move may take.
+
+        No fault need be near: a window can open at any time, and the lab can look healthy before the leader has
+        learned of a repair.
+        """
         cluster = self.cluster_of(client)
-        harmful = [fault for fault in self.faults.values() if fault.began.impact is not FaultImpact.NONE]
-        repaired = [fault for fault in harmful if fault.repaired_s <= at_s and not fault.refused]
-        if cluster is None or not repaired:
+        if cluster is None or client not in self.clients:
             return
-        last = max(repaired, key=lambda fault: fault.repaired_s)
-        allowed_s = cluster.longest_allowed_s[client]
-        if at_s - last.repaired_s <= allowed_s:
-            due_s = at_s + cluster.conditions[client].failback_s + allowed_s
-            self._failbacks[client] = _Failback(last, fencing_token, due_s)
+        is_alone = self.clients[client].kind is rec.ClientKind.WRITER  # others may depend on a real VM or a guest node
+        began = rec.FaultBegan(
+            _NO_NUMBER,
+            FAILBACK,
+            f"the failback of {client}",
+            FaultImpact.LASTING,
+            client if is_alone else "",
+            at_s=at_s,
+        )
+        due_s = at_s + cluster.conditions[client].failback_s + cluster.longest_allowed_s[client]
+        failback = FaultPeriod(began, repaired_s=due_s, recovered_s=due_s)
+        self.failbacks.append(failback)
+        self._failing_back[client] = failback, fencing_token
 
     def _end_failback(self, client: str, served_s: float) -> None:
-        """Extend a recovery to the end of its failback, if the client is served by the group's next instance.
-
-        The lab can look healthy before the leader has learned of a repair, and so before the failback begins.
-        """
-        failback = self._failbacks.get(client)
-        if failback is None:
+        """End a client's failback once the group's next instance has served it."""
+        if client not in self._failing_back:
             return
+        failback, old_token = self._failing_back[client]
         cluster = self.cluster_of(client)
-        if cluster is not None and cluster.conditions[client].fencing_token > failback.old_fencing_token:
-            ended_s = min(served_s, failback.due_s)
-            failback.fault.recovered_s = max(failback.fault.recovered_s, ended_s)
-            del self._failbacks[client]
+        if cluster is None or cluster.conditions[client].fencing_token <= old_token:
+            return
+        del self._failing_back[client]
+        failback.repaired_s = min(failback.repaired_s, served_s)
+        others_need_s = 0.0 if failback.began.client else cluster.longest_allowed_s[client]
+        failback.recovered_s = failback.repaired_s + others_need_s
 
     def orderly_stop_us(self, host: int, after_us: int) -> int | None:
         """Return the wall time at which a host began to stop, if it has left gracefully since `after_us`."""
@@ -344,8 +348,8 @@ class RunTimeline:
 
     @property
     def is_failing_back(self) -> bool:
-        """True while a client waits for the end of a failback that a repair has set off."""
-        return bool(self._failbacks)
+        """True while a client waits for the end of a failback that the cluster has begun."""
+        return bool(self._failing_back)
 
     @property
     def failing_programs(self) -> tuple[str, ...]:
@@ -505,8 +509,8 @@ class RunTimeline:
         return datetime.fromtimestamp(unix_time, UTC).strftime("%H:%M:%S")
 
     def faults_during(self, gap: Gap) -> list[FaultPeriod]:
-        """Return the faults that were in force during a gap, or from which the lab was still recovering."""
-        faults = (fault for fault in self.faults.values() if gap.covered_s([fault.period]))
+        """Return the faults and failbacks that were in force during a gap, or from which the lab was recovering."""
+        faults = (fault for fault in (*self.faults.values(), *self.failbacks) if gap.covered_s([fault.period]))
         return sorted(faults, key=lambda fault: fault.began.at_s)
 
     def can_affect(self, fault: rec.FaultBegan, client: str) -> bool:
@@ -557,6 +561,8 @@ class RunTimeline:
 
     def preemptions_s(self, fault: rec.FaultBegan, client: str, gap: Gap) -> list[float]:
         """Return when a group had to make room for another, in a gap and before the lab had recovered from a fault."""
+        if fault.fault == _NO_NUMBER:  # a failback preempts nothing
+            return []
         since_s = max(gap.begin_s, fault.at_s) - NOTICE_S
         until_s = min(gap.end_s, self.faults[fault.fault].recovered_s)
         return [at_s for at_s in self._preemptions_s.get(client, ()) if since_s <= at_s <= until_s]
@@ -578,6 +584,9 @@ class RunTimeline:
         started = (fault for fault in self.faults_during(gap) if not fault.refused)
         during = [fault for fault in started if self.can_cause(fault.began, client, gap)]
         roots = [fault for fault in during if not self._is_consequence(fault.began)] or during
+        failbacks = [fault for fault in during if fault.began.fault == _NO_NUMBER]
+        if failbacks and all(fault.began.impact is FaultImpact.NONE for fault in roots):
+            return failbacks
         in_force = [fault for fault in roots if fault.repaired_s >= gap.begin_s - NOTICE_S]
         suspects = in_force or roots
         return [fault for fault in suspects if fault.began.impact is not FaultImpact.NONE] or suspects
@@ -610,22 +619,26 @@ class RunTimeline:
         return longest_s
 
     def _may_be_charged(self, fault: FaultPeriod, client: str, gap: Gap) -> bool:
+        if fault.began.impact is FaultImpact.NONE and self.failbacks and fault not in self.causes(client, gap):
+            return False
         return self._may_need_other_vms(client) or self.can_cause(fault.began, client, gap)
 
     def downtime_by_kind(self) -> list[KindDowntime]:
-        """Return a row for each kind of fault, worst first. Gaps outside all faults get the row NO_FAULT."""
+        """Return a row for each kind of fault, worst first. Other gaps get the row FAILBACK or NO_FAULT."""
         by_kind: dict[str, list[float]] = {}
         for fault in self.root_faults():
             by_kind.setdefault(fault.began.kind, []).append(self.downtime_s(fault))
         rows = []
         for kind, times in by_kind.items():
             rows.append(KindDowntime(kind, len(times), sum(map(bool, times)), statistics.median(times), max(times)))
-        others = []
+        others: defaultdict[str, list[float]] = defaultdict(list)
         for client, gap in self.downtimes():
             if not any(self._may_be_charged(fault, client, gap) for fault in self.faults_during(gap)):
-                others.append(gap.seconds)
-        if others:
-            rows.append(KindDowntime(NO_FAULT, 0, len(others), statistics.median(others), max(others)))
+                others[NO_FAULT].append(gap.seconds)
+            elif self.failbacks and any(cause in self.failbacks for cause in self.causes(client, gap)):
+                others[FAILBACK].append(gap.seconds)
+        for kind, times in others.items():
+            rows.append(KindDowntime(kind, 0, len(times), statistics.median(times), max(times)))
         return sorted(rows, key=lambda row: (-row.longest_s, row.kind))
 
 

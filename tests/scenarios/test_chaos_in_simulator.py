@@ -10,6 +10,7 @@ from analysis.assess.chaos import assessed_design, simulated_chaos
 from analysis.assess.lab_forms import LabForm
 from analysis.assess.start_state import StartState
 from model import operations as op
+from model.cluster.policy import Policy
 from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.errors import Failure
@@ -618,7 +619,7 @@ vm = [
 
 
 @pytest.mark.search
-def test_failback_that_begins_after_the_lab_looks_healthy_belongs_to_the_repair(
+def test_failback_that_begins_after_the_lab_looks_healthy_accounts_for_its_gap(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The leader may learn of a repair after the run does. Here its failbacks always begin 4 s late."""
@@ -636,12 +637,34 @@ def test_failback_that_begins_after_the_lab_looks_healthy_belongs_to_the_repair(
     verdict = simulated_chaos(lab, replace(SHORT, seconds=200, kinds=("cut-array",), targets=("H1",)))
     timeline = verdict.timeline
     assert verdict.problems == []
-    first, second, *_ = timeline.root_faults()
+    _, second, *_ = timeline.root_faults()
     for client in ("V1", "V2"):
         failback = next(gap for gap in timeline.clients[client].all_gaps if gap.begin_s > timeline.recoveries[0].at_s)
         assert failback.seconds > 30
-        assert timeline.causes(client, failback) == [first]
+        assert [cause.began.text for cause in timeline.causes(client, failback)] == [f"the failback of {client}"]
         assert second.began.at_s > failback.end_s
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("opens_s", [30, 45, 60, 75])
+def test_failback_accounts_for_its_gap_when_its_window_opens_between_harmless_faults(
+    monkeypatch: pytest.MonkeyPatch, opens_s: int
+) -> None:
+    first_seen: list[Instant] = []
+
+    def is_open(_self: Failbacks, now: Instant, _policy: Policy) -> bool:
+        first_seen.append(now)
+        return now - first_seen[0] >= opens_s * US_PER_S
+
+    monkeypatch.setattr(Failbacks, "is_open", is_open)
+    lab = parse("failback", FAILS_BACK_IN_A_WORKGROUP.replace('preferred = ["H1"]', 'preferred = ["H2"]')).lab
+    verdict = run_chaos(lab, replace(SHORT, seconds=150, kinds=("kill-bus",)))
+    timeline = verdict.timeline
+    assert verdict.problems == []
+    (gap,) = timeline.clients["V1"].joined_gaps()
+    assert [cause.began.text for cause in timeline.causes("V1", gap)] == ["the failback of V1"]
+    rows = [(row.kind, row.longest_s) for row in timeline.downtime_by_kind()]
+    assert rows == [("failback", gap.seconds), ("kill-bus", 0)]
 
 
 def test_cut_that_can_tie_the_votes_needs_risky() -> None:

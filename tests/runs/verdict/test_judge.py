@@ -172,6 +172,30 @@ def test_fault_accounts_only_for_the_outage_that_it_can_cause(
 
 
 @pytest.mark.parametrize(
+    ("group", "move_type", "down_s", "fails"),
+    [
+        ("D1", "quick", 6, False),
+        ("D3", "quick", 6, True),
+        ("D1", "live", 6, True),
+        ("D1", "quick", 2 * ALLOWED_S, True),
+    ],
+)
+def test_failback_accounts_only_for_a_timely_stop_of_its_own_vm(
+    group: str, move_type: str, down_s: float, fails: bool
+) -> None:
+    run = after_a_failover()
+    run.serve(2 * ALLOWED_S)
+    wall_us = round((run.now_s - run.records[0].at_s) * 1e6)
+    about = {"group": group, "type": move_type, "code": "failback", "fencing_token": "2"}
+    run.add(
+        rec.FactLogged(rec.HOSTS, "HV1", RecordedFact(NodeId(1), 1, wall_us, 0, "GROUP_MOVING", "", "", about=about))
+    )
+    run.down(down_s)
+    run.serve()
+    assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
+
+
+@pytest.mark.parametrize(
     ("preempted", "has_fault", "down_s", "fails"),
     [("D1", True, 6, False), ("D3", True, 6, True), ("D1", False, 6, True), ("D1", True, 2 * ALLOWED_S, True)],
 )
