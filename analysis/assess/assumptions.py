@@ -11,19 +11,20 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, Role
 from model.cluster.hardware import incompatibilities
 from model.cluster.identity import server_at
-from model.cluster.move_types import SAVED_MB_PER_S
-from model.cluster.networks import are_default
+from model.cluster.move_types import SAVED_MB_PER_S, leaving_by
+from model.cluster.networks import are_default, order_of
 from model.cluster.policy import Priority, RestartAction
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.vocabulary import US_PER_S, MoveKind
 from model.formats.counts import count
 from model.formats.wording import describe_size, listed
 from model.lab.lab import Assumption, Lab
 from model.values import replace
+from node.core.migration.precopy import forecast
 from sim.world.migration_stream import BYTES_PER_S
 
 from .real_cluster import failed_parts, isolates_hosts, killed_by, pool_tolerance, witness_hosts
-from .result import CaseResult, DownReason, FailureCase, FailureKind, PairOrder, Verdict, VmFate
+from .result import CaseResult, DownReason, FailureCase, FailureKind, PairOrder, Verdict, VmFate, VmResult
 from .settling import HORIZON_US
 from .start_state import StartState
 
@@ -42,6 +43,7 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult, witness_doubt: str) ->
     if result.worst.quorum and any(vm.fate is not VmFate.STALLED and vm.reason not in _WHEREVER_PLACED for vm in vms):
         topics.add(PLACEMENT)
     assumed = [*_present_state(lab, result), *_unset_keys(lab, result.case, topics), *_unfenced(lab, result.case)]
+    assumed += _slowed_down(lab, timing, result.case, vms)
     assumed += [
         assumption.text for assumption in lab.assumptions if not assumption.confirmed and _affects(assumption, topics)
     ]
@@ -95,6 +97,34 @@ def _unfenced(lab: Lab, case: FailureCase) -> Iterator[str]:
     names = [role.name for role in lab.roles if not role.has_disk]
     if names and _splits(lab, case):
         yield f"Two copies of {listed(names)} may run until one side has lost quorum. To fence a role, give it a disk."
+
+
+def _slowed_down(lab: Lab, timing: Timing, case: FailureCase, results: Iterable[VmResult]) -> Iterator[str]:
+    """Yield what is assumed of the VMs that change memory about as fast as a drain can copy it, or faster."""
+    if not any(part.kind is FailureKind.DRAIN for part in case.parts):
+        return
+    moved = {vm.name for vm in results if vm.fate is VmFate.MIGRATED}
+    bytes_per_s = _migration_speed(lab)
+    busy = []
+    for vm in lab.vms:
+        migrates = vm.name in moved and leaving_by(vm.role.policy, lab.properties) is MoveKind.LIVE
+        if migrates and forecast(vm.role.vm, bytes_per_s, lab.properties, timing).throttled:
+            busy.append(vm.name)
+    if busy:
+        yield (
+            f"A live migration slows {listed(busy)} down until the memory can be copied. Windows Server may instead "
+            "pause such a VM for longer, or fail the drain. Check `dirty_mb_per_s` and the network's `speed`."
+        )
+
+
+def _migration_speed(lab: Lab) -> int:
+    """Return the bytes per second of the network that live migrations prefer."""
+    buses = order_of(lab.cluster_networks).migration
+    network = next((network for network in lab.cluster_networks if network.bus in buses[:1]), None)
+    if network is None:
+        return BYTES_PER_S
+    speed = network.adapter.bytes_per_s or BYTES_PER_S
+    return min(speed, network.migration_bytes_per_s or speed)
 
 
 def _unset_keys(lab: Lab, case: FailureCase, topics: Collection[str]) -> Iterator[str]:

@@ -52,7 +52,7 @@ from node.core.membership.heartbeats import Heartbeats
 from node.core.membership.node_status import NodeStatusTracker
 from node.core.migration import handover
 from node.core.migration.offline import ending_of
-from node.core.migration.source import COMPRESSED, MAX_ROUNDS, MIB
+from node.core.migration.precopy import forecast
 from sim.world.migration_stream import BYTES_PER_S
 
 from .result import Downtime
@@ -153,6 +153,7 @@ class Leader:
         self._properties, self._hosts = cluster.properties, {node.id: node for node in cluster.nodes}
         self._status, self._out = _KnownStatus(), Outbox(NO_NODE)
         settings, timing = Settings(cluster.properties), cluster.timing()
+        self._timing = timing
         beats = Heartbeats(NO_NODE, _INCARNATION, {}, timing, False, self._out)
         context = NodeContext(
             me=NO_NODE,
@@ -373,12 +374,8 @@ class Leader:
 
     def _migrate(self, group: Group) -> None:
         """Hand a VM over. It pauses while the memory that changed during the last round is copied."""
-        compression = COMPRESSED if self._properties.virtual_machine_migration_performance_option else 1
-        mb_per_s, definition = compression * BYTES_PER_S / MIB, group.definition
-        dirtied = min(1.0, definition.vm.dirty_mb_per_s / mb_per_s)
-        first_round_s = min(definition.vm.active_mb, definition.vm.memory_mb) / mb_per_s
-        copy_s = first_round_s * sum(dirtied**done for done in range(MAX_ROUNDS))
-        pause_s = first_round_s * dirtied**MAX_ROUNDS
+        copying = forecast(group.definition.vm, BYTES_PER_S, self._properties, self._timing)
+        pause_s = copying.pause_us / US_PER_S
         problem = why_no_live_migration(self._properties, self.database.settings)
 
         def hand_over() -> None:
@@ -394,5 +391,5 @@ class Leader:
                 self.interruptions[group.name].phases["stop"] += pause_s * arrived
                 self._commit(command)
 
-        self.copying_s += copy_s + pause_s
+        self.copying_s += copying.copy_us / US_PER_S + pause_s
         self._after(MIGRATION_US, hand_over)

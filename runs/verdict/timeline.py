@@ -522,6 +522,8 @@ class RunTimeline:
             if fault.is_earlier and self.faults[fault.fault].repaired_s == math.inf:
                 return False
             return self._is_in_guests(fault.client) and self._is_in_guests(client)
+        if fault.fault == _NO_NUMBER and not fault.client:  # only what may need the group that fails back
+            return self._may_need_other_vms(client)
         if fault.lun is None or self._may_need_other_vms(client):
             return True
         return fault.lun in self.clusters[rec.HOSTS].used_luns[client]

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from model.cluster.move_types import why_no_live_migration
-from model.cluster.vocabulary import US_PER_S, FencingToken, Incarnation, Instant, NodeId
+from model.cluster.properties import Timing
+from model.cluster.vocabulary import FencingToken, Incarnation, Instant, NodeId
 from model.formats.counts import count
 from model.formats.wording import describe_size
 from model.history.facts import FactKind
@@ -33,17 +34,9 @@ from node.core.interface.messages import (
 )
 
 from .handover import admitted
+from .precopy import Precopy, bytes_to_send
 
 TIMER = "migration"
-MIB = 1 << 20
-SMALL = MIB
-"""The VM is paused when no more than this many bytes remain. Copying them takes milliseconds on any network."""
-COMPRESSED = 2
-"""The compression ratio of memory. The CPU cost is not modeled."""
-MAX_ROUNDS = 10
-"""After this many rounds, a VM that changes memory faster than it can be copied is paused anyway (our assumption)."""
-MAX_PAUSE_DELAYS = 4
-"""If that pause would last more heartbeat intervals, the VM is taken to be slowed down, as by QEMU's auto-converge."""
 TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in heartbeat intervals
 MAX_WAIT_DELAYS = 2  # between repeats; short, because the VM may be paused or its clients waiting
 REDIRECT_DELAYS = 30  # how long requests are held for redirection to the new owner
@@ -64,7 +57,7 @@ class MigrationStage(Enum):
 class Outgoing:
     """One outgoing live migration."""
 
-    def __init__(self, now: Instant, group: Group, backoff: Backoff) -> None:
+    def __init__(self, now: Instant, group: Group, backoff: Backoff, timing: Timing) -> None:
         self.group = group.name
         self.fencing_token = group.fencing_token
         self.move = group.moves
@@ -73,14 +66,11 @@ class Outgoing:
         self.memory_mb = (
             definition.vm.memory_mb if definition.vm.is_real else min(definition.vm.active_mb, definition.vm.memory_mb)
         )
-        self.dirty_per_s = group.definition.vm.dirty_mb_per_s * MIB
+        self.precopy = Precopy(self.memory_mb, definition.vm.dirty_mb_per_s, timing)
         self.is_real = group.definition.vm.is_real  # QEMU copies all the memory in what counts as a single round
         self.step = MigrationStage.OFFERING
         self.since = now
         self.backoff = backoff  # of the message that the current stage repeats
-        self.size = self.memory_mb * MIB  # bytes in the current round
-        self.rounds = 0
-        self.throttled = False  # the pause would have been too long at the VM's own rate
         self.token = 0
         self.image: MemoryImage | None = None
         self.holder = Incarnation(0)
@@ -140,7 +130,7 @@ class Migrations:
             return
         if group.name not in self._admitted():
             return
-        move = self.moves[group.name] = Outgoing(now, group, self._backoff(now))
+        move = self.moves[group.name] = Outgoing(now, group, self._backoff(now), self._timing)
         reason = f"to {self._out.name(move.target)}, with {move.memory_mb} MiB of memory in use"
         self._fact(FactKind.MIGRATION_STARTED, reason, move, target=move.target)
         if problem := why_no_live_migration(self._settings.now, self._database().settings):
@@ -218,19 +208,10 @@ class Migrations:
 
     def _round_ended(self, now: Instant, move: Outgoing) -> None:
         """Copy what the VM has changed during the round, or pause the VM if that takes little time."""
-        move.rounds += 1
-        took_us = now - move.since
-        copied = max(1, move.size)
-        move.size = min(move.memory_mb * MIB, move.dirty_per_s * took_us // US_PER_S)
-        is_pause_long = took_us * move.size // copied > MAX_PAUSE_DELAYS * self._timing.delay
-        may_converge = move.size > SMALL and move.rounds < MAX_ROUNDS
-        if move.is_real or not (may_converge or is_pause_long):
+        if move.is_real or move.precopy.end_round(now - move.since):
             self._enter(now, move, MigrationStage.PAUSING)
             self._out.add(PauseVm(move.group, move.fencing_token, move.move))
             return
-        if not may_converge:
-            move.dirty_per_s //= 2
-            move.throttled = True
         self._begin_round(now, move)
 
     def _begin_round(self, now: Instant, move: Outgoing) -> None:
@@ -238,7 +219,7 @@ class Migrations:
             self._enter(now, move, MigrationStage.HUNG)
             return
         self._enter(now, move, MigrationStage.COPYING)
-        self._copy(move, move.size)
+        self._copy(move)
 
     def _hangs(self) -> bool:
         return self._database().members[self._me].migrations_hang
@@ -259,11 +240,12 @@ class Migrations:
             self._send_final(move)
             return
         self._enter(now, move, MigrationStage.FINISHING)
-        reason = f"{describe_size(move.size)} remain to be copied after {count(move.rounds, 'round')}"
-        if move.throttled:
-            reason += f"; assumed: the VM was slowed down to change {describe_size(move.dirty_per_s)} per second"
+        precopy = move.precopy
+        reason = f"{describe_size(precopy.size)} remain to be copied after {count(precopy.rounds, 'round')}"
+        if precopy.throttled:
+            reason += f"; assumed: the VM was slowed down to change {describe_size(precopy.dirty_per_s)} per second"
         self._fact(FactKind.MIGRATION_PAUSED, reason, move)
-        self._copy(move, max(1, move.size))
+        self._copy(move)
 
     def served(self, sender: NodeId, message: VmServed) -> None:
         """Redirect waiting clients to the address that the new owner reports."""
@@ -318,11 +300,10 @@ class Migrations:
         assert move.image is not None, "set when the VM paused"
         self._out.send(move.target, LastOfVm(move.group, move.fencing_token, move.move, move.image))
 
-    def _copy(self, move: Outgoing, size: int) -> None:
+    def _copy(self, move: Outgoing) -> None:
         self._tokens += 1
         move.token = self._tokens
-        if self._settings.now.virtual_machine_migration_performance_option:
-            size = max(1, size // COMPRESSED)
+        size = bytes_to_send(move.precopy.size, self._settings.now)
         self._out.add(SendMemory(move.token, move.target, move.group, size, move.fencing_token, move.move))
 
     def _fail(self, move: Outgoing, reason: str) -> None:

@@ -115,6 +115,17 @@ def test_vms_wait_for_their_turn_on_the_host_that_starts_them(places: int, boot_
     assert sorted(assessed.values()) == pytest.approx(sorted(longest_downtimes(simulated).values()), abs=5)
 
 
+@pytest.mark.parametrize(("dirty_mb_per_s", "is_slowed"), [(8, False), (120, False), (190, True), (5000, True)])
+def test_drain_pauses_a_busy_vm_for_as_long_as_assessed(dirty_mb_per_s: int, is_slowed: bool) -> None:
+    vm = f'owner = "H1", memory_mb = 4096, active_mb = 4096, dirty_mb_per_s = {dirty_mb_per_s}'
+    lab = design(["", ""], [vm], SHARE, profile="ws2022")
+    (simulated,) = simulate(lab, [case("drain H1")], start=with_assessed_coordinators(lab, StartState((), ""))).results
+    assessed = result_of(lab, "drain H1")
+    assert assessed.verdict == simulated.verdict
+    assert longest_downtimes(assessed) == pytest.approx(longest_downtimes(simulated), abs=0.5)
+    assert any("slows V1 down" in text for text in assessed.assumptions) is is_slowed
+
+
 def test_leader_that_cannot_hand_over_is_replaced_after_its_death() -> None:
     lab = design(["", ""], ['owner = "H1"'], SHARE)
     start = StartState((), "H1", (CutLinks.of("H2", LinkKind.PEERS, "H1"),))

@@ -195,6 +195,21 @@ def test_failback_accounts_only_for_a_timely_stop_of_its_own_vm(
     assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
 
 
+def test_failback_of_a_guest_node_does_not_account_for_the_gap_of_a_built_in_vm() -> None:
+    run = after_a_failover()
+    groups = {"D1": run.condition, "Node1": run.condition}
+    run.add(rec.ClusterObserved(rec.HOSTS, True, {}, "", 0.0, groups))
+    run.add(rec.ClientStarted("Node1", rec.ClientKind.GUEST_NODE, 0.5, 0.5))
+    run.serve(2 * ALLOWED_S)
+    wall_us = round((run.now_s - run.records[0].at_s) * 1e6)
+    about = {"group": "Node1", "type": "quick", "code": "failback", "fencing_token": "2"}
+    fact = RecordedFact(NodeId(1), 1, wall_us, 0, "GROUP_MOVING", "", "", about=about)
+    run.add(rec.FactLogged(rec.HOSTS, "HV1", fact))
+    run.down(6)
+    run.serve()
+    assert run.problems()[ACCOUNTED] == "failed"
+
+
 @pytest.mark.parametrize(
     ("preempted", "has_fault", "down_s", "fails"),
     [("D1", True, 6, False), ("D3", True, 6, True), ("D1", False, 6, True), ("D1", True, 2 * ALLOWED_S, True)],
