@@ -40,7 +40,7 @@ A session is also silent about:
 - the free space of a host's drive, which files do not reduce, and an empty `C:\\ClusterStorage` without shared volumes;
 - a Linux program, or a method of an earlier `FileInfo` or `DirectoryInfo`, that uses a volume after it has failed;
 - `-is` and `GetType()` on CIM instances and other stand-ins, and missing properties of the stand-ins for .NET classes;
-- a witness disk of less than 512 MiB, and that `-AsJob` and `Restart-Computer` return only when their work is done;
+- a witness disk of less than 512 MiB, and that `Restart-Computer` returns only when its work is done;
 - environment variables that are not set, such as `$env:ComSpec`, or that are read in an unusual case;
 - properties that Hyper-V gained after Windows Server 2019, and products that are not part of Windows Server.
 """

@@ -16,8 +16,15 @@ partial class AddClusterDiskCommand
                 ?? Available(
                     DiskNumber(given) ?? throw Invalid($"'{given}' is not from Get-ClusterAvailableDisk or Get-Disk.")
                 );
-            Act(disk, "adding the disk", () => WriteObject(AddDisk(disk)));
+            Act(disk, "adding the disk", () => Add(disk));
         }
+    }
+
+    void Add(ClusterDiskInfo disk)
+    {
+        var resource = AddDisk(disk);
+        LabObject.MarkState(resource, "added-disk-is-online");
+        WriteObject(resource);
     }
 
     ClusterDiskInfo Available(string number) =>

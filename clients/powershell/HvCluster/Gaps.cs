@@ -67,6 +67,11 @@ public static class Gaps
             is LabCmdlet
                 and not WaitHvcConditionCommand; // that one runs a block of the script
 
+    /// <summary>Whether PowerShell is turning an object into text for display.</summary>
+    public static bool IsFormatting =>
+        Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command")
+        is Microsoft.PowerShell.Commands.Internal.Format.FrontEndCommandBase;
+
     /// <summary>
     /// Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".
     /// </summary>

@@ -17,6 +17,7 @@ public abstract class LabObject : IComparable
     Lab.Listing listing;
     string name,
         view;
+    string differenceOfState;
 
     /// <summary>The API path that lists the objects of this type, or null if they are plain values.</summary>
     protected virtual string Route => null;
@@ -61,6 +62,9 @@ public abstract class LabObject : IComparable
 
     /// <summary>Returns the JSON object behind `source`, fetching it again if it is out of date.</summary>
     public static JsonElement Row(LabObject source) => source.Current();
+
+    /// <summary>Reports a difference when the script first reads the State of `source`, other than to show it.</summary>
+    public static void MarkState(LabObject source, string difference) => source.differenceOfState = difference;
 
     /// <summary>Replaces the JSON behind this object, which may have a new name.</summary>
     protected void Refill(JsonElement json) => Fill(json, view, null);
@@ -128,6 +132,11 @@ public abstract class LabObject : IComparable
             return Absent<T>(current, property);
         if (Gaps.IsMarked(current, property, out _) && !Gaps.IsInCmdlet)
             Gaps.ReportMarked(current, property);
+        if (property == "State" && differenceOfState != null && !Gaps.IsInCmdlet && !Gaps.IsFormatting)
+        {
+            Gaps.Report(differenceOfState, name);
+            differenceOfState = null;
+        }
         return (T)Convert(value, typeof(T), view);
     }
 

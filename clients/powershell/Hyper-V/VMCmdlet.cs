@@ -134,6 +134,7 @@ namespace Microsoft.HyperV.PowerShell.Commands
                 );
                 return;
             }
+            Gaps.Report("job-has-finished", $"{MyInvocation.MyCommand.Name} -AsJob");
             var job = new VMJob(MyInvocation.Line.Trim());
             try
             {

@@ -8,6 +8,8 @@ Assert-Equal 'Cluster Disk 4,Physical Disk' @($available.Name; $available.Resour
 $available | Remove-ClusterResource -Force
 Assert-Error 'NotEmulated,*' { Remove-ClusterResource 'Cluster Name' -Force }
 $disk = Get-ClusterAvailableDisk | Add-ClusterDisk
+Assert-Gaps '' { $disk | Out-String }
+Assert-Reported added-disk-is-online { $disk.State }
 Assert-Equal 'ClusterResource,Cluster Disk 4,Available Storage,Online,Online' @(
     $disk.GetType().Name; $disk.Name; $disk.OwnerGroup.Name; $disk.State; $disk.OwnerGroup.State)
 $diskId = $disk.Id

@@ -80,7 +80,8 @@ Assert-Equal "$(2GB),True" (Resize-VHD $data 2GB -Passthru | Get-Values Size, At
 Assert-Equal 'Paused,Running,Saved' @((Suspend-VM App -Passthru).State, (Resume-VM App -Passthru).State, (Save-VM App -Passthru).State)
 Remove-VMSavedState App
 Assert-Equal 'Off' $vm.State
-Assert-Equal 'Completed' (Start-VM App -AsJob | Wait-Job).State
+Assert-Reported job-has-finished { $script:job = Start-VM App -AsJob }
+Assert-Equal 'Completed' ($job | Wait-Job).State
 Restart-VM App -Force -Wait -For Heartbeat
 Wait-VM App
 Assert-Equal 'Failed' (Remove-VM App -Force -AsJob | Wait-Job).State
