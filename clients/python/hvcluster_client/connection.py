@@ -16,8 +16,9 @@ from .credentials import Server
 from .errors import LabError, LabTimeoutError, UnreachableError, from_exit_code
 from .models import Fact
 
-REQUEST_TIMEOUT_S: Final = 120.0
-"""The request timeout. It is long enough for a drain, which is the slowest request."""
+READ_TIMEOUT_S: Final = 120.0
+ACTION_TIMEOUT_S: Final = 6 * 3600.0
+"""The lab limits each step of an action itself. An update of many nodes whose migrations hang takes hours."""
 _EVENT_DATA: Final = "data: "
 _field_types = functools.cache(typing.get_type_hints)
 
@@ -34,9 +35,9 @@ class Connection(Calls):
         self, returns: type[T], method: str, path: str, *, query: Mapping[str, Any] | None = None, body: Any = None
     ) -> T:
         try:
-            response = self._http.request(method, path, params=_params(query), json=body)
+            response = self._http.request(method, path, params=_params(query), json=body, timeout=_timeout(method))
         except httpx2.TransportError as error:
-            raise _transport_error(self.api, f"{method} {path}", error) from None
+            raise _transport_error(self.api, method, path, error) from None
         return cast("T", _decode(returns, _content(response)))
 
     def follow(self, node: str | None = None, *, kind: Sequence[str] = (), since: int = 0) -> Iterator[Fact]:
@@ -70,7 +71,7 @@ class Connection(Calls):
                     if line.startswith(_EVENT_DATA):
                         yield _decode(Fact, json.loads(line.removeprefix(_EVENT_DATA)))
         except httpx2.TransportError as error:
-            raise _transport_error(self.api, "GET /facts", error) from None
+            raise _transport_error(self.api, "GET", "/facts", error) from None
 
 
 class AsyncConnection(AsyncCalls):
@@ -85,9 +86,11 @@ class AsyncConnection(AsyncCalls):
         self, returns: type[T], method: str, path: str, *, query: Mapping[str, Any] | None = None, body: Any = None
     ) -> T:
         try:
-            response = await self._http.request(method, path, params=_params(query), json=body)
+            response = await self._http.request(
+                method, path, params=_params(query), json=body, timeout=_timeout(method)
+            )
         except httpx2.TransportError as error:
-            raise _transport_error(self.api, f"{method} {path}", error) from None
+            raise _transport_error(self.api, method, path, error) from None
         return cast("T", _decode(returns, _content(response)))
 
     async def follow(self, node: str | None = None, *, kind: Sequence[str] = (), since: int = 0) -> AsyncIterator[Fact]:
@@ -102,7 +105,7 @@ class AsyncConnection(AsyncCalls):
                     if line.startswith(_EVENT_DATA):
                         yield _decode(Fact, json.loads(line.removeprefix(_EVENT_DATA)))
         except httpx2.TransportError as error:
-            raise _transport_error(self.api, "GET /facts", error) from None
+            raise _transport_error(self.api, "GET", "/facts", error) from None
 
 
 def _client_options(server: Server) -> dict[str, Any]:
@@ -111,9 +114,13 @@ def _client_options(server: Server) -> dict[str, Any]:
         "base_url": server.api,
         "headers": {"Authorization": f"Bearer {server.token}"} if server.token else {},
         "verify": ssl.create_default_context(cadata=server.ca) if server.ca else True,
-        "timeout": httpx2.Timeout(REQUEST_TIMEOUT_S, connect=5.0),
+        "timeout": _timeout("GET"),
         "trust_env": False,
     }
+
+
+def _timeout(method: str) -> httpx2.Timeout:
+    return httpx2.Timeout(READ_TIMEOUT_S if method == "GET" else ACTION_TIMEOUT_S, connect=5.0)
 
 
 def _params(query: Mapping[str, Any] | None) -> dict[str, Any]:
@@ -159,9 +166,9 @@ def _response_error(response: httpx2.Response) -> LabError:
     return error
 
 
-def _transport_error(api: str, request: str, error: httpx2.TransportError) -> LabError:
+def _transport_error(api: str, method: str, path: str, error: httpx2.TransportError) -> LabError:
     if isinstance(error, httpx2.ReadTimeout):
-        detail = f"timed out after {REQUEST_TIMEOUT_S:g} s waiting for the response to {request}"
+        detail = f"timed out after {_timeout(method).read:g} s waiting for the response to {method} {path}"
         return LabTimeoutError(detail, "the operation may still complete; see `timeline()`")
     remedy = "check that the lab is running; a lab started with `hvc up` also needs `hvc console`"
     return UnreachableError(f"cannot reach {api}: {str(error) or 'the connection failed'}", remedy)

@@ -50,8 +50,8 @@ class Lab(Connection):
     """A running lab. Get one from `Lab.up`, `Lab.attach` or the `cluster` fixture. `with` closes it at the end.
 
     Each method lists its errors. In addition, any call can raise `RefusedError` if the token is wrong or read-only,
-    `NotFoundError` if the lab has stopped, and `LabError` if an argument has the wrong type. No request waits longer
-    than 120 seconds, even with a larger `wait_s` or `timeout_s`: it raises `LabTimeoutError`; the operation continues.
+    `NotFoundError` if the lab has stopped, and `LabError` if an argument has the wrong type. If the API stays
+    silent, a query raises `LabTimeoutError` after 120 seconds, and an action after 6 hours.
 
     Attributes:
         api: The base URL of the lab's HTTP API.
@@ -303,7 +303,7 @@ class Lab(Connection):
         Raises:
             NotFoundError: The lab has no such node.
             RefusedError: The cluster has no quorum, `to` is not available, or a VM could not move.
-            LabTimeoutError: The drain is still running after 120 seconds.
+            LabTimeoutError: The drain did not end in time.
             UnreachableError: The API does not respond, or the cluster lost quorum during the drain.
 
         Example:

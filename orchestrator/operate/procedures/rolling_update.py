@@ -18,6 +18,7 @@ from model.cluster.vocabulary import (
     US_PER_S,
     DrainStatus,
     GroupState,
+    NodeState,
     ResourceState,
     ServiceState,
     StoreId,
@@ -177,6 +178,17 @@ def _require_spare(snapshot: Snapshot, name: str) -> None:
     raise _UpdateStopped(Exit.REFUSED, text, "start the nodes that are down, or add a witness", code="quorum")
 
 
+def _require_no_other_maintenance(snapshot: Snapshot, name: str) -> None:
+    """Stop if another node is paused, because whoever has paused it may be about to restart it.
+
+    Each update pauses its node before it checks, so of two updates that share no record, at least one stops here.
+    """
+    paused = [node.name for node in snapshot.nodes if node.state is NodeState.PAUSED and node.name != name]
+    if paused:
+        text = f"{name} was not restarted, because someone has paused {', '.join(paused)} meanwhile"
+        raise _UpdateStopped(Exit.REFUSED, text, "wait until that maintenance ends, then run the update again")
+
+
 def _problems(snapshot: Snapshot) -> list[str]:
     """Return why the cluster is not healthy, apart from its nodes that are down."""
     down = down_nodes(snapshot)
@@ -318,6 +330,7 @@ class RollingUpdate:
             raise Failure(Exit.FAILED, f"{node.name} is down")
         if drained.drain is not DrainStatus.COMPLETED:
             raise Failure(Exit.FAILED, f"{node.name} is no longer drained")
+        _require_no_other_maintenance(before, node.name)
         _require_spare(before, node.name)
 
         self._note(node.name, status=NodeUpdateStatus.RESTARTING)

@@ -130,6 +130,21 @@ def test_update_continues_without_one_node_of_five() -> None:
 
 
 @pytest.mark.system
+def test_update_restarts_no_host_if_another_node_was_paused_during_its_drain(lab: Lab) -> None:
+    before = incarnations(lab)
+    lab.hang_migrations("HV1")
+    with subprocess.Popen(command(lab, "HV1"), stdout=subprocess.PIPE, text=True) as process:
+        lab.wait_until(lambda _: lab.vm("Web").moving_to, "the migration of Web")
+        other = {"HV2": "HV3", "HV3": "HV2"}[str(lab.vm("Web").moving_to)]
+        lab.pause(other)
+        lab.hang_migrations("HV1", hang=False)
+        run = json.loads(process.communicate(timeout=TIMEOUT_S)[0])
+    assert (process.returncode, run["status"]) == (Exit.REFUSED, "Failed")
+    assert restarted_since(lab, before) == set()
+    assert [node.name for node in lab.nodes() if node.state == "PAUSED"] == [other]
+
+
+@pytest.mark.system
 def test_second_update_is_refused_and_retry_succeeds_once_the_fault_has_ended(lab: Lab) -> None:
     lab.hang_migrations("HV1")
     with subprocess.Popen(command(lab, "HV1"), stdout=subprocess.PIPE, text=True) as first:
