@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from hvcluster_client import Lab, lab_file
+from tests.support.patch_night import allow_live_migration, assert_at_rest, incarnations, patch_lab, restarted_since
 from tests.support.timing import patient
 from tools import client
 
@@ -62,3 +63,22 @@ def test_failed_patch_stops_the_playbook(tmp_path: Path) -> None:
         expected = ["PAUSED", "UP", "UP"]
         status = lab.wait_until(lambda status: sorted(node.state or "" for node in status.nodes) == expected)
         assert status.groups[0].state == "ONLINE"
+
+
+@pytest.mark.parametrize("fault", ["fails", "hangs"])
+def test_playbook_stops_safely_if_a_migration_from_the_second_host_fails_or_hangs(tmp_path: Path, fault: str) -> None:
+    """The VM of HV1 is moved away first, so that the fault can be there from the start."""
+    with patch_lab() as lab:
+        lab.move("Web", to="HV3")
+        if fault == "hangs":
+            lab.hang_migrations("HV2")
+        else:
+            allow_live_migration(lab, allowed=False)
+        before = incarnations(lab)
+        vms = [(vm.owner, vm.fencing_token) for vm in lab.groups()]
+        done = run_playbook(lab, "/bin/true", tmp_path)
+        assert done.returncode != 0
+        assert "Stop the play" in done.stdout, done.stdout
+        assert_at_rest(lab)
+        assert restarted_since(lab, before) == {"HV1"}
+        assert [(vm.owner, vm.fencing_token) for vm in lab.groups()] == vms
