@@ -1,5 +1,6 @@
 """Reads the settings and state of a running lab, so that an assessment or a scenario can start from them."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -26,7 +27,7 @@ from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, Fault, HideLun, KillProcess, target_of
 from model.scenario.link_changes import cuts_of
 from model.scenario.targets import ARRAY, BUS, WITNESS
-from model.status.view import GroupView
+from model.status.view import GroupView, View
 from model.storage.volume_resource import DOWN_STATES
 from model.values import replace
 from orchestrator.driver.described_lab import described_lab
@@ -121,6 +122,7 @@ def running_lab(
     faults = (*_faults(snapshot, up), *links, *waiting)
     lab = _with_link_assumptions(lab_to_assess(current), snapshot)
     lab = replace(lab, measured_spaces=tuple((row.lun, row.space) for row in best.volumes))
+    lab = replace(lab, unknowns=tuple(_unmodelled_faults(best, up)))
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
     start = StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
@@ -142,6 +144,18 @@ def _is_given_up(group: GroupView) -> bool:
     """Return True if a group stays Failed until an operator acts, or until RetryPeriodOnFailure has passed."""
     is_failed = group.desired_online and group.state is GroupState.FAILED
     return is_failed and group.problem is not None and group.problem.retry_us != 0
+
+
+def _unmodelled_faults(view: View, up: set[NodeId]) -> Iterator[Assumption]:
+    """Yield the injected faults that an assessment cannot start from, and the cases that they affect."""
+    for node in view.nodes:
+        if node.migrations_hang and node.id in up:
+            command = f"hvc break migration {shlex.quote(node.name)} --off"
+            yield Assumption(f"The live migrations from {node.name} hang. End that with `{command}`.", ("drain",))
+    for volume in view.volumes:
+        if volume.stalled:
+            command = f"hvc break coordinator {shlex.quote(volume.name)} --off"
+            yield Assumption(f"The coordinator of {volume.name} is stalled. End that with `{command}`.")
 
 
 def _with_link_assumptions(lab: Lab, snapshot: Snapshot) -> Lab:
@@ -199,7 +213,9 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
         lab, _ = running_lab(snapshot)
         sized = tuple(replace(lun, size_bytes=blocks[lun.id] * BLOCK_BYTES) for lun in lab.luns)
         nodes = tuple(_with_transports(node, snapshot) for node in lab.nodes)
-        labs.append(replace(lab, nodes=nodes, luns=sized, assumptions=(), witness_server="", measured_spaces=()))
+        labs.append(
+            replace(lab, nodes=nodes, luns=sized, assumptions=(), unknowns=(), witness_server="", measured_spaces=())
+        )
     return at_time_scale(_combined(labs), 1.0)
 
 

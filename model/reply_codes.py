@@ -84,6 +84,8 @@ class ReplyNote(StrEnum):
 
     UNCHANGED = "unchanged"
     """The object was already as requested."""
+    CONTINUES = "continues"
+    """The caller's wait has ended before the operation, which may still fail."""
     NOT_RECORDED = "not-recorded"
     """The LUNs have not recorded the change yet, so forced quorum may undo it."""
     PARTLY_RESTORED = "partly-restored"

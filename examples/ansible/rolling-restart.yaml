@@ -18,6 +18,7 @@
           cluster_node:
             state: drained
             timeout: "{{ move_timeout }}"
+          register: drained
 
         - name: Restart the node
           ansible.builtin.command:
@@ -44,6 +45,7 @@
         - name: Wait for the failback
           cluster_node:
             state: settled
+            roles: "{{ drained.roles }}"
             timeout: "{{ move_timeout }}"
 
       rescue:

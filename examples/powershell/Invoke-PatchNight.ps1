@@ -54,6 +54,9 @@ function Stop-Maintenance($Node) {
 foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
     try {
         Assert-OthersUp $node
+        $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
+        # If a volume's coordinator has stalled, the VMs work only on that node. So no VM moves before the volumes have.
+        $null = Get-ClusterSharedVolume | Where-Object OwnerNode -eq $node | Move-ClusterSharedVolume
         # -Wait has no time limit, and a migration can hang.
         $null = $node | Suspend-ClusterNode -Drain
         Wait-Until 'the drain' { $node.DrainStatus -ne 'InProgress' }
@@ -65,6 +68,8 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
         $null = $node | Resume-ClusterNode -Failback Immediate
         Wait-Until 'the failback' { Test-Settled }
+        $away = $roles | Where-Object { $_.OwnerNode -ne $node -or $_.State -ne 'Online' }
+        if ($away) { throw "the failback of $($away.Name -join ', ') failed" }
         "$node is patched"
     }
     catch {

@@ -12,6 +12,11 @@ from .definition import MEASURED, Between, Cli, NodeName, Operation, Ref, Spec, 
 FailbackType: TypeAlias = Literal["none", "immediate", "policy"]
 
 
+def left_paused(node: str) -> str:
+    """Return the clause with which the reply to a failed drain gives the node's state."""
+    return f"the drain left {node} paused"
+
+
 class Pause(Operation):
     """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 

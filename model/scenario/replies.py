@@ -70,6 +70,11 @@ class ExpectedReplies:
         for number, (step, poll) in self._open.items():
             reply = poll() or (RequestReply(NO_REPLY) if final else None)
             if reply is not None and not any(reply.matches(expected) for expected in step.reply):
+                if reply.code == "timeout" and isinstance(step.action, Submit) and not step.action.retry:
+                    return (
+                        f"step {number}: the request {reply} before its result was known; "
+                        'add retry = true to wait for the result, or set reply = "timeout" to accept any'
+                    )
                 if step.reply == (OK,):
                     return f'step {number}: the request {reply}; if that is correct, add reply = "{reply.code}"'
                 expected = " or ".join(map(repr, step.reply))

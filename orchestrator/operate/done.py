@@ -10,8 +10,8 @@ Node: TypeAlias = Annotated[str, "A node's name (case-insensitive) or id."]
 Vm: TypeAlias = Annotated[str, "A VM's name (case-insensitive)."]
 Wait: TypeAlias = Annotated[
     float | None,
-    "Real seconds after which to return while the operation continues. 0 returns once it has started. "
-    "Default: wait until it ends.",
+    "Real seconds after which to return, with the note `continues` if the operation has not ended. 0 returns once it "
+    "has started. Default: wait until it ends.",
 ]
 
 Progress = Callable[[str], None]
@@ -40,6 +40,11 @@ class OperationResult(Value):
         after = f"{self.then}: {self.command}{options}" if self.command else self.then
         result = f"{self.text}; {after}" if after else self.text
         return "\n".join([result, *(f"Warning: {warning}" for warning in self.warnings)])
+
+
+def continuing(text: str, then: str = "", command: str = "") -> OperationResult:
+    """Return the result of an operation that has not ended within its caller's `Wait`."""
+    return OperationResult(text, then, command, notes=(ReplyNote.CONTINUES,))
 
 
 def nothing_changed(reason: str) -> OperationResult:

@@ -9,7 +9,7 @@ from functools import singledispatch
 from model.operations import Operation
 from orchestrator.observe.observer import Observer
 
-from .done import OperationResult, Progress
+from .done import OperationResult, Progress, continuing
 from .requests import OutgoingRequest
 
 
@@ -27,4 +27,6 @@ async def run(operation: Operation, caller: Caller) -> OperationResult:
     """Send an operation, and return its result. Raises Failure."""
     request = OutgoingRequest(caller.observer, operation)
     text = await request.within(caller.wait_s)
-    return OperationResult(text or f"{operation.NAME} has started", notes=request.notes)
+    if text is None:
+        return continuing(f"{operation.NAME} has started")
+    return OperationResult(text, notes=request.notes)

@@ -1205,8 +1205,8 @@ class Calls(ABC):
             name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
             every: Remove all checkpoints of the VM.
             subtree: Also remove the checkpoints that descend from it.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -1551,8 +1551,8 @@ class Calls(ABC):
             vm: A VM's name (case-insensitive).
             to: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new
                 LUN.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2002,8 +2002,8 @@ class Calls(ABC):
             type: `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target.
                 `offline-action` follows the VM's policy. The other types reboot the VM.
             ignore_locked: Move the VM even if its policy has `locked_from_moving`.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2090,8 +2090,8 @@ class Calls(ABC):
             kind: What the name means if both have it. Default: the group.
             reset_counts: Reset the counts of restarts and failovers of a group that is online. Windows Server cannot
                 do that.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2127,8 +2127,8 @@ class Calls(ABC):
         Args:
             name: The name of a VM, another group or a resource (case-insensitive).
             kind: What the name means if both have it. Default: the group.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2510,8 +2510,8 @@ class Calls(ABC):
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
             size: The new size, such as "64 MiB".
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2541,8 +2541,8 @@ class Calls(ABC):
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
             to: The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.
             file_only: Leave the old path in the VM's drive, as Move-Item does. The VM must be off.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2604,8 +2604,8 @@ class Calls(ABC):
             drain: Move the node's VMs to other nodes.
             force: When draining, turn off VMs that cannot move. They boot on another node if one can take them.
             to: The preferred target node for the drain.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -2642,8 +2642,8 @@ class Calls(ABC):
         Args:
             name: A node's name (case-insensitive) or id.
             failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.
@@ -3181,8 +3181,8 @@ class Calls(ABC):
             vm: A VM's name (case-insensitive).
             action: `start` also restores a saved VM and resumes a paused one. `turn-off` and `reset` cut the power.
                 `turn-off` and `discard-saved-state` make a saved VM boot at its next start.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
+            wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
+                returns once it has started. Default: wait until it ends.
 
         Returns:
             What happened, and a suggested next step.

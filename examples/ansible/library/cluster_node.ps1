@@ -1,9 +1,9 @@
 #!powershell
 # An Ansible module that drains or resumes the node on which it runs. It needs nothing but ansible-core.
 #
-#   drained   pause the node and wait until it is empty
+#   drained   pause the node, wait until it is empty, and return the `roles` that it had
 #   up        resume the node, and begin the failback
-#   settled   wait until no role is moving
+#   settled   wait until no role is moving, and check that `roles` are online on the node
 #   aborted   resume the node without a failback, and cancel the cluster's live migrations
 #
 # A wait fails after `timeout` seconds.
@@ -13,6 +13,7 @@
 $module = [Ansible.Basic.AnsibleModule]::Create($args, @{
     options = @{
         state = @{ type = 'str'; required = $true; choices = @('drained', 'up', 'settled', 'aborted') }
+        roles = @{ type = 'list'; elements = 'str'; default = @() }
         timeout = @{ type = 'int'; default = 600 }
     }
 })
@@ -36,6 +37,11 @@ function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Whe
 switch ($module.Params.state) {
     'drained' {
         $module.Result.changed = $node.DrainStatus -ne 'Completed'
+        $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
+        $module.Result.roles = @($roles | ForEach-Object Name)
+        # If a volume's coordinator has stalled, the VMs work only on that node. So no VM moves before the volumes have.
+        try { $null = Get-ClusterSharedVolume | Where-Object OwnerNode -eq $node | Move-ClusterSharedVolume }
+        catch { $module.FailJson("A volume cannot leave ${node}: $_") }
         # -Wait has no time limit, and a migration can hang.
         if ($module.Result.changed) { $null = $node | Suspend-ClusterNode -Drain }
         Wait-Until "the drain of $node" { $node.DrainStatus -ne 'InProgress' }
@@ -52,6 +58,9 @@ switch ($module.Params.state) {
     }
     'settled' {
         Wait-Until 'the roles to move' { Test-Settled }
+        $roles = Get-ClusterGroup | Where-Object Name -in $module.Params.roles
+        $away = $roles | Where-Object { $_.OwnerNode -ne $node -or $_.State -ne 'Online' }
+        if ($away) { $module.FailJson("The failback of $($away.Name -join ', ') failed.") }
     }
     'aborted' {
         # Resume first, or the drain would continue with the next VM.

@@ -14,13 +14,16 @@ from frontends.cli.terminal.options import (
     LabSelector,
     fault_json_option,
     lab_options,
-    operate,
+    print_result,
     progress,
     result_json_option,
+    result_of,
 )
 from model import operations as op
+from model.errors import Exit, Failure
 from model.formats.toml_resources import TEXT_PROPERTIES
 from model.operations.definition import ActionValue, Field, Ref, usage
+from model.reply_codes import ReplyNote
 
 _COMPLETIONS: Final = {
     Ref.NODE: complete.nodes,
@@ -56,11 +59,17 @@ _LIST_SETTINGS: Final = (*op.OWNER_LISTS, "anti_affinity_class_names", "monitore
 
 
 def perform(selector: LabSelector, operation: op.Operation, wait_s: float | None = None) -> None:
-    """Perform an operation on the selected lab and print its result. Raises Failure."""
+    """Perform an operation on the selected lab and print its result.
+
+    Raises Failure. Its status is TIMEOUT if the operation continues after `wait_s`, unless that is 0.
+    """
     operation.check()
     from orchestrator.operate import operations  # imports gRPC, which would slow down `hvc --help`
 
-    operate(selector, lambda observer: operations.perform(observer, operation, wait_s, progress))
+    result = result_of(selector, lambda observer: operations.perform(observer, operation, wait_s, progress))
+    if wait_s and ReplyNote.CONTINUES in result.notes:
+        raise Failure(Exit.TIMEOUT, f"timed out after {wait_s:g} s: {result.line(selector.options())}", code="timeout")
+    print_result(selector, result)
 
 
 def _allow(selector: LabSelector, operation: op.ResourceEdit) -> None:

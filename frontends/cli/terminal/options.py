@@ -78,7 +78,8 @@ WAIT: Final = click.option(
     "--wait",
     "wait_s",
     type=Duration(min=0, max=1e9),
-    help="Maximum time to wait for the operation to finish; 0 returns as soon as it starts. Default: no limit.",
+    help="Exit with status 5 if the operation still continues after this time; 0 returns as soon as it starts. "
+    "Default: no limit.",
 )
 
 

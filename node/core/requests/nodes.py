@@ -14,6 +14,7 @@ from typing import Final
 from model import operations as op
 from model.cluster.move_types import failing_back_by, leaving_by
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, NodeId
+from model.operations.nodes import left_paused
 from model.storage.volume_resource import stall_remedy
 from model.values import replace
 from node.core.database.database import Database, Group
@@ -174,11 +175,11 @@ def _drain_result(wait: DrainEnds, cluster: Cluster) -> Outcome | None:
             )
             return succeeded(f"{member.name} is drained and paused{notices}")
         case DrainStatus.FAILED if stalled := cluster.database.stalled_volumes(member.id):
-            text = f"{describe_stall(member.name, stalled)}; the drain left {member.name} paused"
+            text = f"{describe_stall(member.name, stalled)}; {left_paused(member.name)}"
             return failed(text, "drain-failed", remedy=stall_remedy(stalled[0].name, member.name))
         case DrainStatus.FAILED:
             why = why_groups_stay(member.id, cluster.candidates(), cluster.database.groups)
-            text = f"{left} could not move{why and f': {why}'}; the drain left {member.name} paused"
+            text = f"{left} could not move{why and f': {why}'}; {left_paused(member.name)}"
             return failed(text, "drain-failed", remedy=_drain_remedy(member, cluster.database))
         case DrainStatus.NOT_INITIATED:
             return failed(f"{member.name} was {'evicted' if member.outside else 'resumed'} before the drain completed")

@@ -20,7 +20,7 @@ from orchestrator.observe.obstacles import to_join
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import access
 from orchestrator.operate.access import AccessChange
-from orchestrator.operate.done import Node, OperationResult
+from orchestrator.operate.done import Node, OperationResult, continuing
 from orchestrator.operate.faults import injection
 from orchestrator.operate.requests import OutgoingRequest, send
 from orchestrator.operate.steps import Caller, run
@@ -39,11 +39,13 @@ async def _pause(operation: op.Pause, caller: Caller) -> OperationResult:
     )
     node = await member(caller.observer.driver, operation.name, ProcessRole.NODE)
     if text is None:
-        return OperationResult(
-            f"{node.name} is paused and draining; keep it running until `hvc status` shows it as drained"
-        )
-    view = await until_core_group_rests(caller) if operation.drain else None
-    if view is not None and view.core.owner == node.node and not await _core_group_leaves(caller, node.node):
+        return continuing(f"{node.name} is paused and draining; keep it running until `hvc status` shows it as drained")
+    if not operation.drain:
+        return OperationResult(text)
+    view = await until_core_group_rests(caller)
+    if view is None:
+        return continuing(f"{text}; {CORE_GROUP} is still moving")
+    if view.core.owner == node.node and not await _core_group_leaves(caller, node.node):
         warning = f"{node.name} keeps {CORE_GROUP}, because no other node took over; see `hvc why '{CORE_GROUP}'`"
         return OperationResult(text, warnings=(warning,))
     return OperationResult(text)
@@ -118,7 +120,7 @@ async def _resume(operation: op.Resume, caller: Caller) -> OperationResult:
         return OperationResult(resumed)
     snapshot = await _failback(observer, found.node, drained, caller.wait_s)
     if snapshot is None:
-        return OperationResult(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
+        return continuing(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
     states = {row.name: row for row in map(snapshot.group, drained) if row is not None}
     back = [name for name, row in states.items() if row.owner == found.node and row.state.name.endswith("ONLINE")]
     away = [row for name, row in states.items() if name not in back]

@@ -27,6 +27,7 @@ from model.cluster.votes import Configuration, Voter
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.operations.cluster import require_cluster
+from model.operations.nodes import left_paused
 from model.status import health
 from model.values import Value, replace
 from orchestrator.driver.driver import member
@@ -320,7 +321,8 @@ class RollingUpdate:
         except Failure as error:
             if error.code == "draining":
                 raise _UpdateStopped(error.status, error.text, error.remedy, code=error.code) from None
-            raise
+            # The run resumes the node after its last attempt.
+            raise error.reworded(error.text.replace(f"; {left_paused(node.name)}", ""), error.remedy) from None
         self._progress(f"{node.name}: drained")
 
         # A drain can take minutes, in which another node may have failed or an operator may have resumed this one.

@@ -6,7 +6,7 @@ from model import operations as op
 from model.errors import Exit, Failure, find
 from model.status.view import CheckpointView
 from orchestrator.observe.observer import REQUEST_S, Observer
-from orchestrator.operate.done import OperationResult
+from orchestrator.operate.done import OperationResult, continuing
 from orchestrator.operate.following import follow
 from orchestrator.operate.nested.disk_replacement import require_quorum_without
 from orchestrator.operate.requests import OutgoingRequest
@@ -45,4 +45,6 @@ async def _change_checkpoints(
         await require_quorum_without(caller.observer, find_vm(caller.observer, operation.vm).name)
     request = OutgoingRequest(caller.observer, operation)
     text = await follow(request, operation.vm, caller)
-    return OperationResult(text or f"{operation.NAME} has started", notes=request.notes)
+    if text is None:
+        return continuing(f"{operation.NAME} has started")
+    return OperationResult(text, notes=request.notes)

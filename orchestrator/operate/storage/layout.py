@@ -14,7 +14,7 @@ from model.status.unregistered import unregistered_vms
 from model.vms.registration import find_unregistered
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.done import OperationResult
+from orchestrator.operate.done import OperationResult, continuing
 from orchestrator.operate.following import follow
 from orchestrator.operate.nested.drivers import nested_driver_of
 from orchestrator.operate.requests import OutgoingRequest, send
@@ -162,7 +162,9 @@ async def _change_vhd(operation: op.GrowVhd | op.MoveVhd, caller: Caller) -> Ope
     started = await start_on_lun(observer, operation, caller.wait_s)
     text = started.text or await follow(started.request, "" if vm is None else vm.name, caller)
     await local_luns.withdraw(observer)
-    return OperationResult(text or f"{operation.NAME} has started; see `hvc get vhd`")
+    if text is None:
+        return continuing(f"{operation.NAME} has started; see `hvc get vhd`")
+    return OperationResult(text)
 
 
 def _require_no_guest_node(observer: Observer, vm: str) -> None:

@@ -11,7 +11,7 @@ from model.cluster.vocabulary import GroupState, LunId
 from model.errors import Exit, Failure
 from model.storage.location import INTERRUPTED, OrderState
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.done import OperationResult
+from orchestrator.operate.done import OperationResult, continuing
 from orchestrator.operate.following import PERCENT_STEP
 from orchestrator.operate.steps import Caller, run
 from orchestrator.operate.vms.vm import is_off
@@ -33,7 +33,7 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> OperationR
     target = started.prepared.lun
     assert target is not None, "a storage migration names its target"
     if wait_s == 0:
-        return OperationResult(text, "see its progress", f"hvc get vm {shlex.quote(name)} -o wide")
+        return continuing(text, "see its progress", f"hvc get vm {shlex.quote(name)} -o wide")
     shown = ("", 0)
 
     def ended(now: Snapshot) -> bool:

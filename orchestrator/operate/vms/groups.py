@@ -15,7 +15,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.observe.tables.inventory import core_groups, core_owner
-from orchestrator.operate.done import OperationResult
+from orchestrator.operate.done import OperationResult, continuing
 from orchestrator.operate.following import follow, send_and_follow
 from orchestrator.operate.requests import OutgoingRequest, send
 from orchestrator.operate.steps import Caller, run
@@ -38,7 +38,7 @@ async def _move(operation: op.Move, caller: Caller) -> OperationResult:
     name = group_name(observer.driver, operation.vm)
     row = snapshot.group(name)
     where = "" if row is None else f" to {snapshot.node_name(row.moving_to or row.owner)}"
-    return OperationResult(f"{name} is moving{where}; see `hvc get group {shlex.quote(name)}`")
+    return continuing(f"{name} is moving{where}; see `hvc get group {shlex.quote(name)}`")
 
 
 def _names_core_group(definition: ClusterDefinition, name: str, core_group: str) -> bool:
@@ -58,10 +58,10 @@ async def _set_online(operation: op.Online | op.Offline, caller: Caller) -> Oper
             return OperationResult(f"{AVAILABLE_STORAGE} is {state} already", notes=(ReplyNote.UNCHANGED,))
     request = OutgoingRequest(observer, operation)
     text = await follow(request, operation.name, caller)
-    if not online:
-        return OperationResult(text or f"{operation.name} is being taken offline", notes=request.notes)
-    result = OperationResult(text or f"{operation.name} is being brought online", notes=request.notes)
-    return await _start_result(observer, operation.name, result)
+    if text is None:
+        return continuing(f"{operation.name} is being {'brought online' if online else 'taken offline'}")
+    result = OperationResult(text, notes=request.notes)
+    return await _start_result(observer, operation.name, result) if online else result
 
 
 async def _start_result(observer: Observer, name: str, result: OperationResult) -> OperationResult:
@@ -102,7 +102,7 @@ async def _move_core_group(operation: op.Move, caller: Caller) -> OperationResul
     text = await send(caller.observer, operation)
     view = await until_core_group_rests(caller)
     if view is None:
-        return OperationResult(f"{text}; see `hvc get group --core`")
+        return continuing(f"{text}; see `hvc get group --core`")
     owner = caller.observer.driver.definition.node_name(view.core.owner)
     is_target = operation.to is None or operation.to.lower() in (owner.lower(), str(view.core.owner))
     if owner == before or not is_target:
@@ -119,7 +119,7 @@ async def _power(operation: op.PowerVm, caller: Caller) -> OperationResult:
     request = OutgoingRequest(observer, operation)
     text = await follow(request, operation.vm, caller)
     if text is None:
-        return OperationResult(f"{operation.vm} is changing its state; see `hvc get vm -o wide`")
+        return continuing(f"{operation.vm} is changing its state; see `hvc get vm -o wide`")
 
     def owner_has_acted(now: Snapshot) -> bool:
         group = now.group(group_name(observer.driver, operation.vm))

@@ -75,6 +75,31 @@ def random_design(seed: int) -> Lab:
     return design(nodes, vms, *tables, profile=profile)
 
 
+def random_drain_design(seed: int) -> Lab:
+    """Return 2 to 4 hosts and 2 to 5 VMs, with random values of the settings that decide how a drain goes."""
+    draw = random.Random(seed)
+    profile = draw.choice(("ws2012", "ws2012r2", "ws2016", "ws2022", "ws2025"))
+    count = draw.randint(2, 4)
+    nodes = [f"memory_mb = {draw.choice((0, 4096, 6144))}"] * count
+    vms = []
+    for _ in range(draw.randint(2, 5)):
+        keys = [_random_vm(draw, count, resilient=False), f"dirty_mb_per_s = {draw.choice((8, 8, 60, 900))}"]
+        if draw.random() < 0.3:
+            keys.append(f'default_move_type = "{draw.choice(("live", "quick", "shutdown", "turn-off"))}"')
+        vms.append(", ".join(keys))
+    properties = ["[properties]", f"move_type_threshold = {draw.choice((1000, 2000, 2000, 3001))}"]
+    if profile >= "ws2016" and draw.random() < 0.3:
+        properties.append("workgroup = true")
+    migration = draw.choice(("", "", "live_migration = false", 'migration_limit = "200 Mbit"'))
+    tables = [draw.choice(("", DISK, SHARE)), "\n".join(properties), f'[[cluster_network]]\nname = "LAN"\n{migration}']
+    if draw.random() < 0.3:
+        kind = draw.choice(("same-node", "different-node"))
+        tables.append(f'[[affinity]]\nname = "rule"\nkind = "{kind}"\ngroups = ["V1", "V2"]')
+    if draw.random() < 0.3:
+        tables.append('[[set]]\nname = "one"\ngroups = ["V1"]\n[[set]]\nname = "two"\ngroups = ["V2"]\nafter = ["one"]')
+    return design(nodes, vms, *tables, profile=profile)
+
+
 def _random_vm(draw: random.Random, hosts: int, *, resilient: bool) -> str:
     keys = [
         f'volume = "CSV{draw.randint(1, 2)}"',

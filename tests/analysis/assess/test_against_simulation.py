@@ -20,7 +20,16 @@ from model.scenario.actions import Submit
 from model.scenario.faults import CutLinks
 from model.values import replace
 from sim.scenario.run import run
-from tests.analysis.assess.designs import DISK, SHARE, case, design, random_design, reasons, result_of
+from tests.analysis.assess.designs import (
+    DISK,
+    SHARE,
+    case,
+    design,
+    random_design,
+    random_drain_design,
+    reasons,
+    result_of,
+)
 from tests.conftest import nightly
 from tools.bench.agreement.labs import random_lab
 
@@ -65,6 +74,20 @@ def test_simulated_outcome_is_allowed_and_has_the_assessed_downtime(seed: int) -
         assert ours.verdict in (Verdict.DEPENDS, theirs.verdict), theirs.case
         own = CaseResult.of(theirs.case, (run.outcome for run in assessor.runs(theirs.case))).worst
         if theirs.case.second is None and own.losses == theirs.worst.losses:  # in another order, other VMs return
+            assert own.downtime.total == pytest.approx(theirs.worst.downtime.total, rel=0.1, abs=2), theirs.case
+
+
+@pytest.mark.parametrize("seed", [1, 2, *nightly(*range(3, 200))])
+def test_simulated_drain_of_each_host_is_as_assessed(seed: int) -> None:
+    lab = placed(random_drain_design(seed))
+    start = StartState(tuple(Submit(op.Offline(vm.name, "group")) for vm in Assessor(lab).already_down), "")
+    assessor = Assessor(lab, start)
+    drains = [case for case in cases_of(lab) if case.kind == "drain"]
+    for theirs in simulate(lab, drains, start=with_assessed_coordinators(lab, start)).results:
+        assert assessor.result(theirs.case).verdict in (Verdict.DEPENDS, theirs.verdict), theirs.case
+        own = CaseResult.of(theirs.case, (run.outcome for run in assessor.runs(theirs.case))).worst
+        if own.losses == theirs.worst.losses:  # in another order, other VMs find room
+            assert {vm.name: vm.fate for vm in own.vms} == {vm.name: vm.fate for vm in theirs.worst.vms}, theirs.case
             assert own.downtime.total == pytest.approx(theirs.worst.downtime.total, rel=0.1, abs=2), theirs.case
 
 

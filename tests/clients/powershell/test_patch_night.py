@@ -14,7 +14,8 @@ from tests.support.patch_night import allow_live_migration, assert_at_rest, inca
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
-EXAMPLE = f"& '{ROOT}/examples/powershell/Invoke-PatchNight.ps1' -TimeoutSeconds 8"
+SCRIPT = f"& '{ROOT}/examples/powershell/Invoke-PatchNight.ps1'"
+EXAMPLE = f"{SCRIPT} -TimeoutSeconds 8"
 
 
 @pytest.fixture
@@ -55,6 +56,29 @@ def test_example_stops_safely_if_the_failback_from_the_second_host_hangs(lab: La
             "",
         )
     assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
+def test_example_fails_if_a_failback_is_cancelled(lab: Lab) -> None:
+    lab.set_group("Web", settings={"possible": ["HV1", "HV2"]})
+    lab.hang_migrations("HV2")
+    with sandboxed(lab, "HV3", "-Command", SCRIPT) as process:
+        lab.wait_until(lambda _: lab.vm("Web").moving_to == "HV1", "the failback of Web", timeout=120)
+        lab.cancel_move("Web")
+        output = "HV1 is drained\nStopped at HV1: the failback of Web failed\n"
+        assert (process.communicate(timeout=120), process.returncode) == ((output, ""), 1)
+    assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
+def test_example_moves_no_vm_away_from_a_stalled_coordinator(lab: Lab) -> None:
+    lab.move_csv("Volume1", to="HV1")
+    lab.stall_coordinator("Volume1")
+    with sandboxed(lab, "HV3", "-Command", EXAMPLE) as process:
+        output, _ = process.communicate(timeout=120)
+    assert (process.returncode, output.startswith("Stopped at HV1: ")) == (1, True)
+    web = next(group for group in lab.status().groups if group.name == "Web")
+    assert (web.owner, web.served) == ("HV1", True)
 
 
 def test_cmdlets_show_a_drain_that_fails_or_hangs(lab: Lab) -> None:

@@ -103,6 +103,7 @@ def test_node_whose_drain_fails_is_retried_and_resumed_but_not_restarted(lab: La
     with pytest.raises(LabError) as caught:
         lab.update(["HV1", "HV3"], max_retries_per_node=0, max_failed_nodes=0)
     assert caught.value.code == "too-many-failed-nodes"
+    assert "paused" not in str(caught.value)
     assert_at_rest(lab)
 
 
@@ -142,6 +143,28 @@ def test_update_restarts_no_host_if_another_node_was_paused_during_its_drain(lab
     assert (process.returncode, run["status"]) == (Exit.REFUSED, "Failed")
     assert restarted_since(lab, before) == set()
     assert [node.name for node in lab.nodes() if node.state == "PAUSED"] == [other]
+
+
+@pytest.mark.system
+def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_stalled(lab: Lab) -> None:
+    def status_of(*arguments: str) -> int:
+        words = [find_hvc(), *arguments, "--state", str(lab.state_dir)]
+        return subprocess.run(words, capture_output=True, timeout=240, check=False).returncode
+
+    def assess(kind: str) -> int:
+        return status_of("assess", "--no-advice", "--require", kind)
+
+    assert (assess("drains"), assess("hosts")) == (Exit.OK, Exit.OK)
+    lab.stall_coordinator("Volume1")
+    assert assess("hosts") != Exit.OK
+    lab.stall_coordinator("Volume1", stall=False)
+    lab.wait_until_healthy()
+    lab.hang_migrations("HV1")
+    assert (assess("drains") == Exit.OK, assess("hosts")) == (False, Exit.OK)
+    assert status_of("move", "Web", "--wait", "1s") == Exit.TIMEOUT
+    assert status_of("drain", "HV1", "--wait", "1s") == Exit.TIMEOUT
+    assert status_of("resume", "HV1") == Exit.OK
+    assert status_of("drain", "HV1", "--wait", "0") == Exit.OK
 
 
 @pytest.mark.system
