@@ -388,7 +388,8 @@ class Leader:
             )
             able = self._status.eligible_nodes(self.database, set())
             if (command := handover.decide(self.database, able, group.owner, _INCARNATION, report)) is not None:
-                self.interruptions[group.name].phases["stop"] += pause_s * arrived
+                if arrived:
+                    self.interruptions[group.name].phases["stop"] += pause_s
                 self._commit(command)
 
         self.copying_s += copying.copy_us / US_PER_S + pause_s

@@ -77,7 +77,7 @@ def test_simulated_outcome_is_allowed_and_has_the_assessed_downtime(seed: int) -
             assert own.downtime.total == pytest.approx(theirs.worst.downtime.total, rel=0.1, abs=2), theirs.case
 
 
-@pytest.mark.parametrize("seed", [1, 2, *nightly(*range(3, 200))])
+@pytest.mark.parametrize("seed", [0, 156, *nightly(*range(1, 156), *range(157, 200))])
 def test_simulated_drain_of_each_host_is_as_assessed(seed: int) -> None:
     lab = placed(random_drain_design(seed))
     start = StartState(tuple(Submit(op.Offline(vm.name, "group")) for vm in Assessor(lab).already_down), "")
