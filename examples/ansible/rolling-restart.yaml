@@ -37,6 +37,7 @@
         - name: Resume the node as soon as it has rejoined
           cluster_node:
             state: up
+            timeout: "{{ move_timeout }}"
           register: resumed
           until: resumed is succeeded
           retries: 20

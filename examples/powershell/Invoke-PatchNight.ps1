@@ -3,8 +3,9 @@
 Drains, patches, restarts and resumes each of the other nodes of this cluster, one at a time.
 
 .DESCRIPTION
-The script restarts a node only after its drain has completed, and only while all other nodes are up. If a step fails or
-takes too long, it resumes the node that it was working on, cancels the live migrations, and exits with status 1.
+The script restarts a node only after its drain has completed, and only while all other nodes are up and the storage
+works. If a step fails or takes too long, it resumes the node that it was working on, cancels the live migrations, and
+exits with status 1.
 
 .EXAMPLE
 hvc pwsh examples/powershell/Invoke-PatchNight.ps1
@@ -13,7 +14,7 @@ hvc pwsh examples/powershell/Invoke-PatchNight.ps1
 param(
     # Installs the updates. It receives the name of the drained node.
     [scriptblock] $Install = { },
-    # How long a drain, a restart or a failback may take.
+    # How long a drain, a restart, a failback or a wait for the storage may take.
     [int] $TimeoutSeconds = 600
 )
 
@@ -32,9 +33,14 @@ function Wait-Until([string] $What, [scriptblock] $Condition) {
     }
 }
 
-function Get-MigratingVM {
-    $hosts = Get-ClusterNode | Where-Object State -in 'Up', 'Paused'
-    Get-VM -ComputerName $hosts.Name | Where-Object OperationalStatus -contains 'MigratingVirtualMachine'
+function Get-AnyVM { Get-VM -ComputerName (Get-ClusterNode | Where-Object State -in 'Up', 'Paused').Name }
+
+function Get-MigratingVM { Get-AnyVM | Where-Object OperationalStatus -contains 'MigratingVirtualMachine' }
+
+# A volume whose coordinator has stalled is still Online, but a VM that moves to another node loses its disk.
+function Test-Storage {
+    $paused = Get-ClusterSharedVolume | Get-ClusterSharedVolumeState | Where-Object StateInfo -eq 'Paused'
+    -not $paused -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
@@ -54,9 +60,8 @@ function Stop-Maintenance($Node) {
 foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
     try {
         Assert-OthersUp $node
+        Wait-Until 'the storage to work' { Test-Storage }
         $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
-        # If a volume's coordinator has stalled, the VMs work only on that node. So no VM moves before the volumes have.
-        $null = Get-ClusterSharedVolume | Where-Object OwnerNode -eq $node | Move-ClusterSharedVolume
         # -Wait has no time limit, and a migration can hang.
         $null = $node | Suspend-ClusterNode -Drain
         Wait-Until 'the drain' { $node.DrainStatus -ne 'InProgress' }
@@ -64,8 +69,10 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         "$node is drained"
         & $Install $node.Name
         Assert-OthersUp $node
+        Wait-Until 'the storage to work' { Test-Storage }
         Restart-Computer -ComputerName $node.Name -Force -Wait
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
+        Wait-Until 'the storage to work' { Test-Storage }
         $null = $node | Resume-ClusterNode -Failback Immediate
         Wait-Until 'the failback' { Test-Settled }
         $away = $roles | Where-Object { $_.OwnerNode -ne $node -or $_.State -ne 'Online' }

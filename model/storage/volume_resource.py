@@ -23,4 +23,4 @@ def describe_down(volume: str, state: ResourceState, *, bare: bool = False) -> s
 
 def stall_remedy(volume: str, coordinator: str) -> str:
     """Return how to end the stall of a volume's coordinator."""
-    return f"end that with `hvc break coordinator {shlex.quote(volume)} --off`; or restart {coordinator}"
+    return f"end that with `hvc break coordinator {shlex.quote(volume)} --off`, or restart {coordinator}"

@@ -387,6 +387,9 @@ def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap
     blocked = [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
     failovers = [failover for failover in cluster.failovers if failover.client == client]
     periods = [period for period in blocked if _is_late_effect(timeline, period.begin_s)]
+    # A host that is shutting down may wait minutes for a migration before it saves the VM.
+    stops_s = timeline.stopped_with_host_s.get(client, ())
+    periods += [Gap(at_s - saving_s / 2 - NOTICE_S, at_s + allowed_s) for at_s in stops_s]
     for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
         began = fault.began
         is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be

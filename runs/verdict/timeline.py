@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
-from model.history.facts import FactKind
+from model.history.facts import HOST_SHUTS_DOWN, FactKind
 from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
@@ -130,6 +130,8 @@ class RunTimeline:
         """The number of facts, without the `_ROUTINE_FACTS`."""
         self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self._preemptions_s: defaultdict[str, set[float]] = defaultdict(set)
+        self.stopped_with_host_s: defaultdict[str, list[float]] = defaultdict(list)
+        """For each VM, when it had been saved or turned off because its host was shutting down."""
         self._planned_moves: set[tuple[str, int]] = set()  # the group, and its new fencing token
         self.failbacks: list[FaultPeriod] = []
         """The cluster's own failbacks that have stopped a group. They are not among the `faults`."""
@@ -245,6 +247,8 @@ class RunTimeline:
             self.has_failed_drain = True
         if fact.kind == "VM_ONLINE":
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
+        if fact.kind == "VM_STOPPED" and fact.reason == HOST_SHUTS_DOWN:
+            self.stopped_with_host_s[fact.about["group"]].append(at_s)
         if fact.kind == "GROUP_PREEMPTED":
             self._preemptions_s[fact.about["group"]].add(at_s)
         if record.cluster == rec.HOSTS and fact.code == FactCode.RESET:

@@ -4,6 +4,7 @@ The client's acknowledged writes are the reference. Health does not see them: it
 client check, as in a running lab.
 """
 
+from collections.abc import Container
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
@@ -31,12 +32,19 @@ class HealthChecker:
         world = self._world
         world.after(UNSERVED_BOUND_US, self._poll)
         names = [group.name for group in world.definition.groups if self._is_overdue(group.name)]
-        if not names:
-            return
+        if names:
+            self._check(names, is_repeat=False)
+
+    def _check(self, names: list[str], *, is_repeat: bool) -> None:
+        world = self._world
         for name in names:
             world.clients.write(name)  # the VM may have recovered since the client last tried
         erratic = set(filter(self._is_on_erratic_link, names))
-        world.after(served.CHECK_TIMEOUT_US, self._compare, names, erratic, world.clients.check(names))
+        check = world.clients.check(names)
+        slow: set[str] = set()
+        if not is_repeat:
+            world.after(served.CHECK_TIMEOUT_US // 2, lambda: slow.update(check.waiting.values()))
+        world.after(served.CHECK_TIMEOUT_US, self._compare, names, erratic, check, slow)
 
     def _is_on_erratic_link(self, name: str) -> bool:
         hosts = (machine.node for machine in self._world.machines.values() if name in machine.vms)
@@ -45,10 +53,15 @@ class HealthChecker:
     def _is_overdue(self, name: str) -> bool:
         return self._world.clients.unserved_us(name) > UNSERVED_BOUND_US
 
-    def _compare(self, names: list[str], erratic: set[str], check: ClientCheck) -> None:
+    def _compare(self, names: list[str], erratic: set[str], check: ClientCheck, slow: Container[str] = ()) -> None:
+        """Compare health with the writes. The checks of the `slow` VMs took more than half of their time."""
         world = self._world
         errors = world.clients.end_check(check)
         overdue = [name for name in names if self._is_overdue(name)]
+        # A VM that recovers just before the deadline can answer the check while the write is still under way.
+        if recovering := [name for name in overdue if name in slow and name not in errors]:
+            self._check(recovering, is_repeat=True)
+            overdue = [name for name in overdue if name not in recovering]
         if not overdue:
             return
         lab = replace(lab_state(world, errors), cut_links="")  # health must not need to know the cause

@@ -78,8 +78,10 @@ class RecordedWorld(RecordedCluster, WorldListener):
             (machine.run_id, machine.frozen, machine.run_id and machine.core.replica.applied)
             for machine in world.machines.values()
         ]
+        # No fact says when a host that is shutting down begins to save its VMs.
+        leaving = [machine.run_id and machine.core.leaving.alone for machine in world.machines.values()]
         services = (world.array.alive, tuple(world.network.buses.values()), len(world.share.dead))
-        return len(world.facts), len(self.clients.groups), nodes, services, world.link_table.rules
+        return len(world.facts), len(self.clients.groups), nodes, leaving, services, world.link_table.rules
 
     def layout_changed(self) -> None:
         """Read the disk of a removed VM back, before its owner erases it."""

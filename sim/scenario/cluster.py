@@ -277,7 +277,10 @@ def start_delay_s(lab: LabFile) -> float:
     """Return an upper bound on the time that timers, boots and group sets add to a start, at `time_scale` 1."""
     rounds = 1 + len(lab.vms) // lab.properties.concurrent_starts + len(lab.sets)
     boot_ms = max((vm.role.vm.boot_delay_ms for vm in lab.vms), default=0)
-    groups_s = (rounds * boot_ms + sum(group_set.startup_delay_ms for group_set in lab.sets)) / 1000
+    order_ms = sum(group_set.startup_delay_ms for group_set in lab.sets)
+    if any(group_set.after for group_set in lab.sets):  # a set never comes online if one of its groups stays off
+        order_ms += len(lab.sets) * lab.properties.group_dependency_timeout_ms
+    groups_s = (rounds * boot_ms + order_ms) / 1000
     # A node that has just started votes only after a lease that it may have granted earlier has ended.
     detection_us = max(cluster.definition("").timing().detection for cluster in (lab, *lab.nested))
     return groups_s + 2 * (1 + len(lab.nested)) * detection_us / US_PER_S

@@ -31,6 +31,8 @@ from .overwriter import Overwriter
 from .simulation import Simulation
 from .witness_file import SimShare
 
+HOLD_US = 10 * US_PER_S
+"""How long a host keeps the requests to a VM that has left, as `node.vm.forwarder` does."""
 STALE = 0.1
 """Fraction of client requests sent to the VM's previous host, as if through a stale ARP entry."""
 SLOW_WRITE_US = US_PER_S
@@ -267,6 +269,8 @@ class SimulatedVm(VmInstance):
     def _stopped(self, effect: gio.Stopped) -> None:
         if not self._over:
             del self._machine.vms[self.group]
+        if effect.cause == "moved":
+            self._world.clients.departed(self.group, self.fencing_token)
         self._machine.deliver(ev.VmStopped(self.group, self.fencing_token, effect.cause, effect.reason))
 
     def _frozen(self, effect: disk_io.Frozen) -> None:
@@ -383,6 +387,7 @@ class Clients:
         self._open: dict[int, OpenWrite] = {}
         self.slow_writes: list[SlowWrite] = []
         self._held: dict[str, list[int]] = {}
+        self._departed: dict[str, tuple[FencingToken, int]] = {}  # and until when the old host keeps requests
         self._checks: dict[int, ClientCheck] = {}
         self._unserved_since: dict[str, int] = {}
         self._tickets = 0
@@ -476,7 +481,13 @@ class Clients:
     def _deliver(self, ticket: int, fencing_token: FencingToken, node: NodeId) -> None:
         request = self._open[ticket]
         host = self._world.hosts[node]
-        if not host.cables.deliver(request.group, fencing_token, gio.Append(ticket, request.payload)):
+        if host.cables.deliver(request.group, fencing_token, gio.Append(ticket, request.payload)):
+            return
+        old_token, until = self._departed.get(request.group, (0, 0))
+        awaits_address = old_token == fencing_token and self._world.now < until
+        if awaits_address and host.alive and host.cables.carries(request.group):
+            self._held.setdefault(request.group, []).append(ticket)
+        else:
             del self._open[ticket]
             self.listener.failed(ticket, f"the connection to {host.name} failed")
 
@@ -507,10 +518,15 @@ class Clients:
             self.slow_writes.append(SlowWrite(request.group, request.sent_at, now, acknowledged))
         return request
 
+    def departed(self, group: str, fencing_token: FencingToken) -> None:
+        """Note that a VM has left by live migration. The old host keeps new requests until it can forward them."""
+        self._departed[group] = fencing_token, self._world.now + HOLD_US
+
     def redirected(self, group: str) -> None:
         """Forward the requests that the old host kept during a live migration."""
         where = self.serving.get(group)
         self._before.pop(group, None)  # the old host now forwards late requests too
+        self._departed.pop(group, None)
         for ticket in self._held.pop(group, []):
             if ticket in self._checks:
                 self._send_check(group, ticket)

@@ -14,6 +14,7 @@ from runs.verdict.judge import RunVerdict
 from runs.verdict.writers import ONE_WRITER
 from runs.verdict.writes import NO_LOSS
 from sim.checkers.lab import CheckedWorld
+from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan, disk_plan, random_plan
 from sim.faults.run_seed import FaultPlayer, run_history, run_seed
 from sim.faults.schedule import ScheduledAction
@@ -192,3 +193,17 @@ def test_claim_that_a_crash_of_the_array_interrupts_is_in_the_history() -> None:
 def test_repair_of_a_request_that_names_no_node_does_nothing() -> None:
     stop = ScheduledAction(20 * US_PER_S, Submit(op.Stop("")), repair_after_us=US_PER_S)
     assert run_history(Plan(nodes=3, vms=1, minutes=0.5), 1, [stop]).broken == ""
+
+
+def test_request_to_the_old_host_just_after_a_live_migration_is_forwarded() -> None:
+    world, recorder = recorded({}, seconds=30)
+    source = next(machine for machine in world.machines.values() if "D1" in machine.vms)
+    FaultInjector(world).inject(Submit(op.Move("D1")))
+    end_us = world.now + 10 * US_PER_S
+    while "D1" in source.vms and world.now < end_us:
+        world.run_for(100)
+    assert world.clients.serving["D1"][1] == source.node, "the new address is not known yet"
+    world.clients.write("D1")
+    world.run_for(3 * US_PER_S)
+    requests = [record for record in recorder.history if isinstance(record, rec.RequestEnded)]
+    assert {request.outcome for request in requests if request.sent_s > 30} == {rec.RequestOutcome.ACKNOWLEDGED}

@@ -27,21 +27,24 @@ function Wait-Until([string] $What, [scriptblock] $Condition) {
     }
 }
 
-function Get-MigratingVM {
-    $hosts = Get-ClusterNode | Where-Object State -in 'Up', 'Paused'
-    Get-VM -ComputerName $hosts.Name | Where-Object OperationalStatus -contains 'MigratingVirtualMachine'
+function Get-AnyVM { Get-VM -ComputerName (Get-ClusterNode | Where-Object State -in 'Up', 'Paused').Name }
+
+function Get-MigratingVM { Get-AnyVM | Where-Object OperationalStatus -contains 'MigratingVirtualMachine' }
+
+# A volume whose coordinator has stalled is still Online, but a VM that moves to another node loses its disk.
+function Test-Storage {
+    $paused = Get-ClusterSharedVolume | Get-ClusterSharedVolumeState | Where-Object StateInfo -eq 'Paused'
+    -not $paused -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
 switch ($module.Params.state) {
     'drained' {
+        Wait-Until 'the storage to work' { Test-Storage }
         $module.Result.changed = $node.DrainStatus -ne 'Completed'
         $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
         $module.Result.roles = @($roles | ForEach-Object Name)
-        # If a volume's coordinator has stalled, the VMs work only on that node. So no VM moves before the volumes have.
-        try { $null = Get-ClusterSharedVolume | Where-Object OwnerNode -eq $node | Move-ClusterSharedVolume }
-        catch { $module.FailJson("A volume cannot leave ${node}: $_") }
         # -Wait has no time limit, and a migration can hang.
         if ($module.Result.changed) { $null = $node | Suspend-ClusterNode -Drain }
         Wait-Until "the drain of $node" { $node.DrainStatus -ne 'InProgress' }
@@ -49,6 +52,7 @@ switch ($module.Params.state) {
     }
     'up' {
         if ($node.State -eq 'Paused') {
+            Wait-Until 'the storage to work' { Test-Storage }
             $null = $node | Resume-ClusterNode -Failback Immediate
             $module.Result.changed = $true
         }

@@ -72,7 +72,7 @@ def _why_left_offline(row: GroupView) -> str:
         return f"it is not clustered, and an operator or its automatic start action left it off; {start}"
     if row.policy.priority is Priority.NO_AUTO_START:
         return f"its priority is No Auto Start ({row.reason}); {start}"
-    return f"it was left offline by an operator, a forced drain or --ignore-persistent-state; {start}"
+    return f"it was left offline by an operator, a forced drain, a lack of space or --ignore-persistent-state; {start}"
 
 
 def _volume_problem(snapshot: Snapshot, row: GroupView, *, out_of_space: bool) -> str:

@@ -8,6 +8,7 @@ Sources: Microsoft Learn, Invoke-CauRun and "Cluster-Aware Updating advanced opt
 """
 
 import asyncio
+import shlex
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
@@ -121,7 +122,7 @@ async def update(
     """Run a rolling update: drain each node in turn, restart its host, and resume it with failback.
 
     By default, nodes with the fewest VMs go first and the leader goes last. A node whose drain keeps failing is resumed
-    without a restart, and has failed. So has a node that is down.
+    without a restart, and has failed. So has a node that is down, or whose restart has left a VM without a role off.
 
     Raises:
         NOT_FOUND: The lab has no such node.
@@ -222,6 +223,7 @@ class RollingUpdate:
         self._limits = limits
         self._tolerated_failures = tolerated_failures
         self._progress = progress
+        self._unclustered: dict[str, str] = {}  # the VMs that a restart has stopped, and their hosts
 
     async def finish(self) -> OperationResult:
         """Update the nodes, and record the result. Raises Failure unless every node has succeeded."""
@@ -236,7 +238,10 @@ class RollingUpdate:
             text = f"the update has failed on {len(failed)} of {count(len(self._nodes), 'node')}"
             raise self._fail(UpdateStatus.PARTIALLY_FAILED, Failure(Exit.FAILED, text))
         self._store(self.record.ended(UpdateStatus.SUCCEEDED))
-        return OperationResult(f"{count(len(self._nodes), 'node')} updated")
+        warnings = (
+            f"{vm} is not clustered, and was down while {host} restarted" for vm, host in self._unclustered.items()
+        )
+        return OperationResult(f"{count(len(self._nodes), 'node')} updated", warnings=tuple(warnings))
 
     async def _update_all(self) -> None:
         if self._limits.require_all_nodes_online and (down := down_nodes(await self._observer.poll_all())):
@@ -251,7 +256,15 @@ class RollingUpdate:
             await self._update_node(node)
             self._require_few_failures()
             snapshot = await self._until_healthy(REJOIN_S + await boot_allowance_s(self._observer.driver))
+            self._fail_if_vms_stay_off(snapshot, node.name)
             self._fail_down_nodes(snapshot)
+
+    def _fail_if_vms_stay_off(self, snapshot: Snapshot, name: str) -> None:
+        """Fail a node if its restart has stopped VMs without a role, and they do not start by themselves."""
+        stopped = (snapshot.group(vm) for vm, host in self._unclustered.items() if host == name)
+        if off := [vm.name for vm in stopped if vm is not None and not vm.desired_online]:
+            remedy = f"`hvc power {shlex.quote(off[0])} start`, and set AutomaticStartAction"
+            self._fail_node(name, f"its restart has left {', '.join(off)} off; run {remedy}")
 
     def _fail_down_nodes(self, snapshot: Snapshot) -> None:
         """Fail the nodes that are down, even if their turn has passed or not come. Raises Failure if too many are."""
@@ -335,6 +348,10 @@ class RollingUpdate:
         _require_no_other_maintenance(before, node.name)
         _require_spare(before, node.name)
 
+        for group in before.groups:
+            if group.owner == node.id and not group.clustered and group.state is GroupState.ONLINE:
+                self._unclustered[group.name] = node.name
+                self._progress(f"{node.name}: {group.name} is not clustered, and stops for the restart")
         self._note(node.name, status=NodeUpdateStatus.RESTARTING)
         await injection.restart(observer, node.name)
 

@@ -71,12 +71,15 @@ def test_example_fails_if_a_failback_is_cancelled(lab: Lab) -> None:
 
 
 @pytest.mark.needs("docker")
-def test_example_moves_no_vm_away_from_a_stalled_coordinator(lab: Lab) -> None:
+@pytest.mark.parametrize("runs_on", ["HV1", "HV3"])
+def test_example_moves_no_vm_while_a_coordinator_is_stalled(lab: Lab, runs_on: str) -> None:
     lab.move_csv("Volume1", to="HV1")
+    before = incarnations(lab)
     lab.stall_coordinator("Volume1")
-    with sandboxed(lab, "HV3", "-Command", EXAMPLE) as process:
+    with sandboxed(lab, runs_on, "-Command", EXAMPLE) as process:
         output, _ = process.communicate(timeout=120)
-    assert (process.returncode, output.startswith("Stopped at HV1: ")) == (1, True)
+    assert (process.returncode, output.endswith("timed out waiting for the storage to work\n")) == (1, True)
+    assert restarted_since(lab, before) == set()
     web = next(group for group in lab.status().groups if group.name == "Web")
     assert (web.owner, web.served) == ("HV1", True)
 

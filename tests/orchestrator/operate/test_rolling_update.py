@@ -168,6 +168,17 @@ def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_
 
 
 @pytest.mark.system
+def test_update_names_a_vm_without_a_role_and_fails_if_that_stays_off(lab: Lab) -> None:
+    def hvc(*arguments: str) -> None:
+        subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=TIMEOUT_S, check=True)
+
+    hvc("add", "vm", "Solo", "--no-role", "--node", "HV3", "--set", "memory_mb=64")
+    assert "Solo" in str(lab.update(["HV3"]).warning)
+    hvc("set", "vm", "Solo", "AutomaticStartAction=Nothing")
+    assert update(lab, "HV3") == (Exit.FAILED, "PartiallyFailed", [("HV3", "Failed", 1)])
+
+
+@pytest.mark.system
 def test_second_update_is_refused_and_retry_succeeds_once_the_fault_has_ended(lab: Lab) -> None:
     lab.hang_migrations("HV1")
     with subprocess.Popen(command(lab, "HV1"), stdout=subprocess.PIPE, text=True) as first:

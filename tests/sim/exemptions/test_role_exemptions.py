@@ -6,12 +6,13 @@ from model import operations as op
 from model.cluster.definition import resource_group
 from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import GroupState, LunId, NodeId, ResourceState
+from model.status.served import CHECK_TIMEOUT_US
 from model.values import replace
 from node.core.database.database import Database
 from node.core.interface.commands import ReportGroup
 from node.core.interface.effects import CallResource
 from sim.checkers.exemptions import Exemption
-from sim.checkers.health import HealthChecker
+from sim.checkers.health import UNSERVED_BOUND_US, HealthChecker
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from sim.world.vm import ClientCheck
@@ -83,6 +84,14 @@ def test_unserved_vm_may_be_called_served_only_if_its_check_passed_on_an_erratic
     monkeypatch.setattr("model.status.served.why_unserved", lambda *_: "")
     with reported(world, "has acknowledged no write"):
         checker._compare(["D1"], {"D1"}, failed)
+
+
+def test_vm_whose_check_was_slow_is_reported_if_a_second_check_finds_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = started(Plan(nodes=2, vms=1).definition())
+    monkeypatch.setattr(world.clients, "unserved_us", lambda _: 2 * UNSERVED_BOUND_US)
+    HealthChecker(world)._compare(["D1"], set(), ClientCheck(), slow={"D1"})
+    with reported(world, "has acknowledged no write"):
+        world.run_for(CHECK_TIMEOUT_US + 1)
 
 
 # An event that applies two entries is no exemption
