@@ -172,7 +172,7 @@ def test_update_names_a_vm_without_a_role_and_fails_if_that_stays_off(lab: Lab) 
     def hvc(*arguments: str) -> None:
         subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=TIMEOUT_S, check=True)
 
-    hvc("add", "vm", "Solo", "--no-role", "--node", "HV3", "--set", "memory_mb=64")
+    hvc("add", "vm", "Solo", "--no-role", "--node", "HV3", "--set", "Memory.Startup=64MB")
     assert "Solo" in str(lab.update(["HV3"]).warning)
     hvc("set", "vm", "Solo", "AutomaticStartAction=Nothing")
     assert update(lab, "HV3") == (Exit.FAILED, "PartiallyFailed", [("HV3", "Failed", 1)])
