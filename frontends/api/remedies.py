@@ -53,6 +53,7 @@ COMMANDS: Final = {
     "online {}": "Start-ClusterGroup {}",
     "power {} resume": "Resume-VM {}",
     "power {} save": "Save-VM {}",
+    "power {} start": "Start-VM {}",
     "power {} turn-off": "Stop-VM {} -TurnOff",
     "vm move-storage": "Move-VMStorage",
     "vm rename": "Rename-VM",

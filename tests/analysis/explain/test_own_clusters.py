@@ -38,6 +38,7 @@ CAUSES: Final[dict[str, frozenset[str]]] = {
     **dict.fromkeys(("kill-witness", "cut-witness"), frozenset({"witness-lost"})),
     "pause": _REQUESTED,
     **dict.fromkeys(("move", "drain"), _REQUESTED | {"migration-failed"}),
+    "hang-migrations": frozenset({"migration-failed"}),
     "move-storage": frozenset({"storage-move-failed"}),
     "fill-volume": frozenset({"volume-full", STAYED_DOWN}),  # a stopped VM does not start there
     **dict.fromkeys((BreakVm("", fault).category for fault in VM_FAULTS), _VM),
