@@ -39,8 +39,10 @@ function Get-MigratingVM { Get-AnyVM | Where-Object OperationalStatus -contains 
 
 # A volume whose coordinator has stalled is still Online, but a VM that moves to another node loses its disk.
 function Test-Storage {
-    $paused = Get-ClusterSharedVolume | Get-ClusterSharedVolumeState | Where-Object StateInfo -eq 'Paused'
-    -not $paused -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
+    $members = (Get-ClusterNode | Where-Object State -in 'Up', 'Paused').Name
+    $states = Get-ClusterSharedVolume | Where-Object State -ne 'Offline' | Get-ClusterSharedVolumeState
+    $blocked = $states | Where-Object { $_.Node -in $members -and $_.StateInfo -in 'Paused', 'Unavailable' }
+    -not $blocked -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }

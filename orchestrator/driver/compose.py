@@ -300,11 +300,15 @@ class Compose:
         return None
 
     async def kill(self, name: str) -> None:
-        """Run `docker kill`. A paused container is unpaused first, as the Docker engine requires."""
+        """Run `docker kill`. A paused container does not run again before that, unless the engine requires it."""
         found = await self._container(name)
-        if found.state is ProcessState.FROZEN:
+        try:
+            await self._engine.control(found.id, "kill")
+        except Failure:
+            if found.state is not ProcessState.FROZEN:
+                raise
             await self._engine.control(found.id, "unpause")
-        await self._engine.control(found.id, "kill")
+            await self._engine.control(found.id, "kill")
 
     async def start(self, name: str, how: StartMode = StartMode.NORMAL) -> None:
         """Run `docker start` and wait until the container accepts connections."""

@@ -54,7 +54,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.faults import injection, vm_faults
+from orchestrator.operate.faults import fault_domains, injection, vm_faults
 from orchestrator.operate.requests import ELECTION_S, OutgoingRequest
 from runs.chaos.lab import ApplicationUnderTest
 
@@ -180,7 +180,10 @@ class LabFaultInjector:
                 await self._orchestrator.kill()
                 self._effects += 1
             case ProcessFault():
-                await asyncio.gather(*map(self._change_process, action.parts(cluster)))
+                parts = tuple(action.parts(cluster))
+                if isinstance(action, KillProcess):
+                    await fault_domains.halt(self._driver, [part.target for part in parts])
+                await asyncio.gather(*map(self._change_process, parts))
             case BreakVm():
                 owner = await self.node(OWNER_OF + action.target)
                 if owner not in await self._in_state(ProcessState.RUNNING):

@@ -16,6 +16,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from model.errors import Exit
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.observer import Observer
@@ -29,6 +30,15 @@ from tests.wheels import install_wheels
 LABS = ("converged-networks", "guest-cluster", "two-nodes", "two-sites")
 """contoso has flaws on purpose, and bare-hosts has no cluster."""
 WAIT_S = 60.0
+NO_QUORUM = (Exit.REFUSED, Exit.TIMEOUT)
+SITES = """
+cluster = { name = "SITES", profile = "ws2022", timing = "lab" }
+properties = { QuarantineThreshold = 0 }
+node = [{ name = "EAST-1", site = "East" }, { name = "WEST-1", site = "West" }, { name = "WEST-2", site = "West" }]
+witness = { kind = "file-share" }
+lun = [{ id = 1, size = "16 MiB" }]
+vm = [{ name = "Web", lun = 1 }]
+"""
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
@@ -249,6 +259,18 @@ async def test_docker_kill_of_a_host_moves_the_guest_clusters_role(folder: UserF
         await observer.until_healthy(WAIT_S)  # the lost guest node has booted on the other host
         await probe.pause()
         assert (await probe.verify("Orders")).problems == ()
+
+
+def test_site_with_most_votes_dies_at_once_and_takes_quorum_with_it(folder: UserFolder) -> None:
+    """If WEST-2 outlived WEST-1 by a moment, dynamic quorum would leave EAST-1 and the witness a majority."""
+    (folder.path / "sites.toml").write_text(SITES)
+    folder.up("sites.toml")
+    for _ in range(4):
+        folder.hvc("kill", "--compose", "site:West")
+        change = [str(folder.program), "set", "description", "changed", "--compose"]
+        assert subprocess.run(change, cwd=folder.path, capture_output=True, check=False).returncode in NO_QUORUM
+        folder.hvc("start", "--compose", "site:West")
+        folder.hvc("status", "--compose", "--wait", str(WAIT_S))
 
 
 @pytest.mark.nightly

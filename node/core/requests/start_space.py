@@ -2,20 +2,14 @@
 
 Hyper-V creates a VM's runtime state file when the VM is turned on, and keeps it until the VM is turned off. A failover,
 a migration and a restart after a failure find that file, so only an operator's start of a stopped VM is checked.
-
-Sources: Microsoft's support article "Can't power on Hyper-V VM and merge operations fail"; and Hyper-V's messages 3050
-and 3326, which name the memory contents file and give its size.
 """
 
 from collections.abc import Sequence
 
 from model.cluster.definition import Role
-from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
-from model.formats.wording import describe_size
 from model.history.facts import START_FAILURE_FACTS, FactKind
-from model.storage.space import DISK_FULL, Space, remedy
-from model.vms import vm_settings
+from model.vms import start_space
 from node.core.database.database import Database, Group
 from node.core.interface.commands import SingleCommand
 from node.core.interface.disk_commands import PutGroup
@@ -45,24 +39,6 @@ def require_space_for_new_vm(cluster: Cluster, vm: Role, created: Sequence[Singl
 def _shortage(cluster: Cluster, database: Database, group: Group) -> tuple[str, str] | None:
     """Return why one of its volumes has no room for the start of a VM, and the remedy; or None."""
     vm = group.definition
-    for volume in filter(None, map(database.disks.volume_on, vm.luns)):
-        space = database.virtual.space(volume)
-        needed = _state_file_blocks(cluster, group, space) if volume.lun == vm.disk.lun else 0
-        if space.full:
-            return f"{volume.name} is full: {DISK_FULL}", remedy(volume.name, space)
-        if space.free < needed:
-            free, size = describe_size(space.free * BLOCK_BYTES), describe_size(needed * BLOCK_BYTES)
-            problem = f"{volume.name} has {free} free, but the VM's runtime state file needs {size}"
-            return f"{problem}: {DISK_FULL}", remedy(volume.name, space)
-    return None
-
-
-def _state_file_blocks(cluster: Cluster, group: Group, space: Space) -> int:
-    """Return the free space that a start needs for the VM's memory."""
-    vm = group.definition
-    always_reserves = cluster.definition.properties.profile == "ws2008r2"
-    reserves = always_reserves or vm_settings.value(vm, "AutomaticStopAction") == "Save"
-    blocks = (vm.vm.memory_mb << 20) // BLOCK_BYTES
-    # Labs give VMs real memory sizes for placement, but often only a token volume, on which no such VM could ever run.
-    is_to_scale = blocks < space.size
-    return blocks if reserves and is_to_scale and not group.power.saved else 0
+    volumes = filter(None, map(database.disks.volume_on, vm.luns))
+    spaces = [(volume, database.virtual.space(volume)) for volume in volumes]
+    return start_space.shortage(vm, spaces, cluster.definition.properties.profile, is_saved=bool(group.power.saved))

@@ -11,6 +11,7 @@ from model.status.redundancy import nowhere_to_fail_over
 from model.status.view import GroupView
 from model.storage.space import remedy
 from model.storage.volume_resource import DOWN_STATES, describe_down
+from model.vms import start_space
 from orchestrator.observe.documents.json_views import group_state
 from orchestrator.observe.snapshot import Snapshot
 
@@ -48,7 +49,7 @@ def _cause(snapshot: Snapshot, row: GroupView) -> str:
     if row.unmonitored:
         return _why_unmonitored(snapshot, row)
     if not row.desired_online:
-        return _why_left_offline(row)
+        return _why_left_offline(snapshot, row)
     if row.problem:
         return group_problem(row)
     if row.moving_to and row.state is not GroupState.FAILED:
@@ -64,15 +65,29 @@ def _why_unmonitored(snapshot: Snapshot, row: GroupView) -> str:
     return f"{outlook}; {impairment}" if impairment else outlook
 
 
-def _why_left_offline(row: GroupView) -> str:
+def _why_left_offline(snapshot: Snapshot, row: GroupView) -> str:
     if row.state in (GroupState.ONLINE, GroupState.PENDING):
         return "it is being taken offline at an operator's request"
     start = f"start it with `hvc online {shlex.quote(row.name)}`"
+    if (shortage := _start_shortage(snapshot, row)) is not None:
+        reason, ways = shortage
+        start = f"it cannot start, because {reason}; {ways}"
     if not row.clustered:
         return f"it is not clustered, and an operator or its automatic start action left it off; {start}"
     if row.policy.priority is Priority.NO_AUTO_START:
         return f"its priority is No Auto Start ({row.reason}); {start}"
-    return f"it was left offline by an operator, a forced drain, a lack of space or --ignore-persistent-state; {start}"
+    return f"it was left offline by an operator, a forced drain or --ignore-persistent-state; {start}"
+
+
+def _start_shortage(snapshot: Snapshot, row: GroupView) -> tuple[str, str] | None:
+    cluster = snapshot.definition
+    vm = next((role for role in cluster.groups if role.name == row.name), None)
+    if vm is None:
+        return None
+    spaces = snapshot.spaces()
+    known = [volume for volume in cluster.volumes if volume.lun in vm.luns and volume.name in spaces]
+    volumes = [(volume, spaces[volume.name]) for volume in known]
+    return start_space.shortage(vm, volumes, cluster.properties.profile, is_saved=row.saved)
 
 
 def _volume_problem(snapshot: Snapshot, row: GroupView, *, out_of_space: bool) -> str:

@@ -8,7 +8,9 @@ from model.errors import Exit, Failure, find
 from model.scenario.fault_domains import domains
 from model.scenario.faults import KillProcess, ProcessFault, StartProcess
 from model.scenario.targets import ALL_NODES, SITE, is_domain
+from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
+from orchestrator.driver.state import ProcessState
 from orchestrator.operate.done import OperationResult
 
 
@@ -26,8 +28,20 @@ async def kill(driver: Driver, name: str) -> OperationResult:
     names = await _processes(driver, fault)
     if not names:
         raise Failure(Exit.REFUSED, f"nothing is running in {fault.target}", f"if it is dead, start it with `{undo}`")
+    await halt(driver, names)
     await asyncio.gather(*(driver.kill(name) for name in names))
     return OperationResult(f"{fault.target} killed: {', '.join(names)}", "start it again", undo)
+
+
+async def halt(driver: Driver, names: Sequence[str]) -> None:
+    """Pause the containers that are about to be killed together. Raises Failure.
+
+    An engine kills them some tenths of a second apart. A node notices at once that another has died, so the last ones
+    would have time to adjust the votes, and the cluster could survive a loss that it must not. A pause goes unnoticed.
+    """
+    if isinstance(driver, Compose) and len(names) > 1:
+        running = [found.name for found in await driver.members() if found.state is ProcessState.RUNNING]
+        await asyncio.gather(*(driver.freeze(name) for name in names if name in running))
 
 
 async def start(driver: Driver, name: str) -> OperationResult:

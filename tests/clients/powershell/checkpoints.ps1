@@ -55,7 +55,8 @@ Wait-Until { (Get-VM Web).State -eq 'PausedCritical' }
 Assert-Equal '0' (Get-ClusterSharedVolume).SharedVolumeInfo.Partition.FreeSpace
 Assert-Error '*ResumeVM *CSV1 is full*' { Resume-VM Web }
 Get-VM Web | Remove-VMCheckpoint
+Assert-Equal 'PausedCritical' (Get-VM Web).State # the merge has no room, so it frees nothing
+$null = Invoke-RestMethod "$env:HVC_API/clean-volume" @post
 Wait-Until { (Get-VM Web).State -eq 'Running' }
 Resume-VM Web
-$null = Invoke-RestMethod "$env:HVC_API/clean-volume" @post
 'done'

@@ -71,11 +71,16 @@ def test_example_fails_if_a_failback_is_cancelled(lab: Lab) -> None:
 
 
 @pytest.mark.needs("docker")
-@pytest.mark.parametrize("runs_on", ["HV1", "HV3"])
-def test_example_moves_no_vm_while_a_coordinator_is_stalled(lab: Lab, runs_on: str) -> None:
+@pytest.mark.parametrize(("runs_on", "state"), [("HV1", "Paused"), ("HV3", "Paused"), ("HV3", "Unavailable")])
+def test_example_moves_no_vm_while_a_coordinator_is_stalled(lab: Lab, runs_on: str, state: str) -> None:
+    """All VMs are on the coordinator, so only the volume's `state` on the other nodes shows the fault."""
+    lab.move("Mail", to="HV1")
+    lab.move("SQL", to="HV1")
     lab.move_csv("Volume1", to="HV1")
     before = incarnations(lab)
     lab.stall_coordinator("Volume1")
+    wait = f"Wait-HvcCondition {{ (Get-ClusterSharedVolumeState).StateInfo -contains '{state}' }} -TimeoutSeconds 100"
+    assert lab.run_powershell(wait, timeout=120).stderr == ""
     with sandboxed(lab, runs_on, "-Command", EXAMPLE) as process:
         output, _ = process.communicate(timeout=120)
     assert (process.returncode, output.endswith("timed out waiting for the storage to work\n")) == (1, True)
