@@ -105,9 +105,12 @@ def test_help_needs_no_lab(lab: Lab) -> None:
 def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: Lab) -> None:
     """Saving the large VM takes 4 s."""
     line = """Start-ClusterGroup Large | ForEach-Object OwnerNode | ForEach-Object {
-        ($_ | Suspend-ClusterNode -Drain).DrainStatus; ($_ | Suspend-ClusterNode -Drain -Wait).DrainStatus
-        ($_ | Resume-ClusterNode).State }"""
-    assert lab.ok(line).split() == ["InProgress", "Completed", "Up"]
+        ($_ | Suspend-ClusterNode -Drain -Wait).DrainStatus; ($_ | Resume-ClusterNode).State }
+        $node = (Get-ClusterGroup Large).OwnerNode
+        ($node | Suspend-ClusterNode -Drain).DrainStatus
+        Wait-HvcCondition { $node.DrainStatus -eq 'Completed' }
+        ($node | Resume-ClusterNode).State"""
+    assert lab.ok(line).split() == ["Completed", "Up", "InProgress", "Up"]
 
 
 def test_down_ends_the_api_process(tmp_path: Path) -> None:
