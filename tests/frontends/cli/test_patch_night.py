@@ -37,6 +37,8 @@ def test_drain_returns_when_the_node_is_empty_unless_wait_is_0(lab: Lab) -> None
     lab.ok("drain", owner, "--wait", "0")
     begun = node(lab, owner)
     assert (begun["effective_state"], begun["drain"], begun["vms"]) == ("PAUSED", "IN_PROGRESS", ["D1"])
+    lab.until(lambda _: node(lab, owner)["drain"] == "COMPLETED")
+    lab.ok("resume", owner, "--failback", "immediate")
     lab.ok("drain", owner)
     drained = node(lab, owner)
     assert (drained["drain"], drained["vms"]) == ("COMPLETED", [])
