@@ -23,7 +23,7 @@ class FactCode(StrEnum):
     SERVICE_ONLY = "service-only"
     """SERVICE_STOPPED: an operator stopped the cluster service, and the host stays on."""
     HOST_SHUTDOWN = "host-shutdown"
-    """SERVICE_STOPPED: the host is shutting down."""
+    """SERVICE_STOPPED and VM_STOPPED: the host is shutting down."""
     DRAIN = "drain"
     """NODE_PAUSED: the node is also being drained."""
     REQUESTED = "requested"

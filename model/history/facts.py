@@ -202,9 +202,6 @@ PLACEMENT: Final = "placement"
 ALREADY_LOGGED: Final = "already_logged"
 """The attribute of a fact whose Windows event the node has logged for an earlier fact."""
 
-HOST_SHUTS_DOWN: Final = "its host is shutting down"
-"""The reason of VM_STOPPED for a VM that could not leave its host in time."""
-
 START_FAILURE_FACTS: Final = (FactKind.VM_START_FAILED, FactKind.VM_RESOURCE_FAILED, FactKind.GROUP_NOT_ONLINE)
 """Events 21502, 1069 and 1205, which Windows Server logs for a VM that cannot start."""
 

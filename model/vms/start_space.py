@@ -6,8 +6,8 @@ and 3326, which name the memory contents file and give its size.
 
 from collections.abc import Iterable
 
-from model.cluster.definition import Role, VolumeDefinition
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.definition import Role
+from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.formats.wording import describe_size
 from model.storage.space import DISK_FULL, Space, remedy
 
@@ -15,17 +15,20 @@ from . import vm_settings
 
 
 def shortage(
-    vm: Role, volumes: Iterable[tuple[VolumeDefinition, Space]], profile: str, *, is_saved: bool
+    vm: Role, volumes: Iterable[tuple[str, LunId, Space]], profile: str, *, is_saved: bool
 ) -> tuple[str, str] | None:
-    """Return why one of a VM's `volumes` has no room for its start, and the remedy; or None."""
-    for volume, space in volumes:
+    """Return why one of a VM's `volumes` has no room for its start, and the remedy; or None.
+
+    Each volume is given by its name, its LUN and its space.
+    """
+    for name, lun, space in volumes:
         if space.full:
-            return f"{volume.name} is full: {DISK_FULL}", remedy(volume.name, space)
-        needed = _state_file_blocks(vm, space, profile) if volume.lun == vm.disk.lun and not is_saved else 0
+            return f"{name} is full: {DISK_FULL}", remedy(name, space)
+        needed = _state_file_blocks(vm, space, profile) if lun == vm.disk.lun and not is_saved else 0
         if space.free < needed:
             free, size = describe_size(space.free * BLOCK_BYTES), describe_size(needed * BLOCK_BYTES)
-            problem = f"{volume.name} has {free} free, but the VM's runtime state file needs {size}"
-            return f"{problem}: {DISK_FULL}", remedy(volume.name, space)
+            problem = f"{name} has {free} free, but the VM's runtime state file needs {size}"
+            return f"{problem}: {DISK_FULL}", remedy(name, space)
     return None
 
 

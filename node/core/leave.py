@@ -11,7 +11,7 @@ from model.cluster.move_types import longest_quick_move_us
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.cluster.votes import Voter, needs_witness
 from model.history.fact_codes import FactCode
-from model.history.facts import HOST_SHUTS_DOWN, FactKind
+from model.history.facts import FactKind
 from model.reply_codes import ReplyNote
 
 from .database.context import NodeContext
@@ -115,7 +115,7 @@ class Leaving:
         refusal = "the cluster is stopping" if service_only else self.refusal(self._me)
         self.host = True
         if not service_only:
-            self._cause = HOST_SHUTS_DOWN
+            self._cause = "its host is shutting down"
             self._code = FactCode.HOST_SHUTDOWN
         self._request(now, ticket)
         self._until = Instant(now + limit_us)
@@ -237,8 +237,8 @@ class Leaving:
             if self._vote_removal_pending and not self.alone:
                 return
             if self._groups.runs:
-                why = HOST_SHUTS_DOWN if self.host else "this node has left the cluster"
-                self._groups.stop_all(now, why)
+                why = "its host is shutting down" if self.host else "this node has left the cluster"
+                self._groups.stop_all(now, why, with_host=self.host)
             else:
                 self._end()
         elif self._restart is None and self._replica.removed:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
-from model.history.facts import HOST_SHUTS_DOWN, FactKind
+from model.history.facts import FactKind
 from model.scenario.faults import BreakVm, FaultImpact
 
 from . import records as rec
@@ -247,7 +247,7 @@ class RunTimeline:
             self.has_failed_drain = True
         if fact.kind == "VM_ONLINE":
             self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
-        if fact.kind == "VM_STOPPED" and fact.reason == HOST_SHUTS_DOWN:
+        if fact.kind == "VM_STOPPED" and fact.code == FactCode.HOST_SHUTDOWN:
             self.stopped_with_host_s[fact.about["group"]].append(at_s)
         if fact.kind == "GROUP_PREEMPTED":
             self._preemptions_s[fact.about["group"]].add(at_s)

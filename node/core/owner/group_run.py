@@ -80,6 +80,7 @@ class Run:
         self.suspended = False  # an operator has paused the VM
         self.turned_off = False  # an operator has cut the power of the stopping VM
         self.planned = False  # the instance is ending for a move or at an operator's request
+        self.stops_with_host = False  # its host is shutting down, and no other node has taken it
         self.image: MemoryImage | None = None  # memory to resume from, migrated from node `source`
         self.source = NO_NODE
         self.restore_us = 0  # the time needed to read a saved state

@@ -384,6 +384,8 @@ class Groups:
         if run is None or (run.boots and not run.has_resources):
             group = self._database().groups.get(name)
             code = FactCode.REASSIGNED if group is not None and group.fencing_token > fencing_token else FactCode.NONE
+            if code is FactCode.NONE and run is not None and run.stops_with_host:
+                code = FactCode.HOST_SHUTDOWN
             self._out.fact(FactKind.VM_STOPPED, reason, group=name, fencing_token=fencing_token, cause=cause, code=code)
         if run is None or run.fencing_token != fencing_token:
             return
@@ -514,10 +516,11 @@ class Groups:
         report = self.reports[name] = GroupReport(name, fencing_token, outcome, cause, reason, revision, states)
         self.fresh.append(report)
 
-    def stop_all(self, now: Instant, reason: str) -> None:
+    def stop_all(self, now: Instant, reason: str, *, with_host: bool) -> None:
         """Apply each group's OfflineAction, because this node is stopping and no other node has taken the group."""
         for run in tuple(self.runs.values()):
             if not run.planned:
+                run.stops_with_host = with_host
                 self._take_offline(now, run, reason, moves=False)
 
     # PendingTimeout and health checks

@@ -40,5 +40,5 @@ def _shortage(cluster: Cluster, database: Database, group: Group) -> tuple[str, 
     """Return why one of its volumes has no room for the start of a VM, and the remedy; or None."""
     vm = group.definition
     volumes = filter(None, map(database.disks.volume_on, vm.luns))
-    spaces = [(volume, database.virtual.space(volume)) for volume in volumes]
+    spaces = [(volume.name, volume.lun, database.virtual.space(volume)) for volume in volumes]
     return start_space.shortage(vm, spaces, cluster.definition.properties.profile, is_saved=bool(group.power.saved))

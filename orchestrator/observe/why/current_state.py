@@ -86,7 +86,7 @@ def _start_shortage(snapshot: Snapshot, row: GroupView) -> tuple[str, str] | Non
         return None
     spaces = snapshot.spaces()
     known = [volume for volume in cluster.volumes if volume.lun in vm.luns and volume.name in spaces]
-    volumes = [(volume, spaces[volume.name]) for volume in known]
+    volumes = [(volume.name, volume.lun, spaces[volume.name]) for volume in known]
     return start_space.shortage(vm, volumes, cluster.properties.profile, is_saved=row.saved)
 
 

@@ -8,7 +8,6 @@ from model.errors import Exit, Failure, find
 from model.scenario.fault_domains import domains
 from model.scenario.faults import KillProcess, ProcessFault, StartProcess
 from model.scenario.targets import ALL_NODES, SITE, is_domain
-from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.operate.done import OperationResult
@@ -39,7 +38,11 @@ async def halt(driver: Driver, names: Sequence[str]) -> None:
     An engine kills them some tenths of a second apart. A node notices at once that another has died, so the last ones
     would have time to adjust the votes, and the cluster could survive a loss that it must not. A pause goes unnoticed.
     """
-    if isinstance(driver, Compose) and len(names) > 1:
+    if len(names) < 2:
+        return
+    from orchestrator.driver.compose import Compose  # would slow down `hvc kill` of a local process
+
+    if isinstance(driver, Compose):
         running = [found.name for found in await driver.members() if found.state is ProcessState.RUNNING]
         await asyncio.gather(*(driver.freeze(name) for name in names if name in running))
 

@@ -181,7 +181,7 @@ def _require_spare(snapshot: Snapshot, name: str) -> None:
 
 
 def _require_no_other_maintenance(snapshot: Snapshot, name: str) -> None:
-    """Stop if another node is paused, because whoever has paused it may be about to restart it.
+    """Stop if another node is paused, because another update or an operator may be about to restart it.
 
     Each update pauses its node before it checks, so of two updates that share no record, at least one stops here.
     """
