@@ -18,6 +18,7 @@ from model.cluster.properties import Timing
 from model.cluster.vocabulary import US_PER_S, MoveKind
 from model.formats.counts import count
 from model.formats.wording import describe_size, listed
+from model.lab import first_start
 from model.lab.lab import Assumption, Lab
 from model.values import replace
 from node.core.migration.precopy import forecast
@@ -25,7 +26,7 @@ from sim.world.migration_stream import BYTES_PER_S
 
 from .real_cluster import failed_parts, isolates_hosts, killed_by, pool_tolerance, witness_hosts
 from .result import CaseResult, DownReason, FailureCase, FailureKind, PairOrder, Verdict, VmFate, VmResult
-from .settling import HORIZON_US
+from .settling import horizon_us
 from .start_state import StartState
 
 PLACEMENT: Final = "placement"
@@ -60,6 +61,14 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult, witness_doubt: str) ->
             else:
                 assumed.append(f"{_LONG_PAUSE} Its VMs then restart, which takes longer than is shown.")
     return replace(result, assumptions=(*result.assumptions, *assumed), not_assessed=(*result.not_assessed, *missing))
+
+
+def with_start_shortage(lab: Lab) -> Lab:
+    """Return the lab with one more unknown if its file has a VM that could never have started on its volume."""
+    problem = "" if lab.measured_spaces else first_start.shortage(lab)
+    if not problem:
+        return lab
+    return replace(lab, unknowns=(*lab.unknowns, Assumption(f"{problem}; {first_start.REMEDY}.")))
 
 
 def may_lack_facts(lab: Lab, timing: Timing) -> bool:
@@ -266,9 +275,10 @@ def _of_failures(lab: Lab) -> Iterator[str]:
         yield f"A paused host stays paused, and takes no VMs: {listed(paused)}."
     if lab.witness_server:
         yield f"The witness share is on {lab.witness_server}, inside this cluster, so it fails together with its host."
+    horizon_minutes = horizon_us(lab.sets) // US_PER_S // 60
     yield (
         "A failure lasts, and no administrator steps in. A VM counts as down if, after any resiliency period, the "
-        f"cluster would pause for more than {HORIZON_US // US_PER_S // 60} minutes before it tries to start it."
+        f"cluster would pause for more than {horizon_minutes} minutes before it tries to start it."
     )
     if manual := [vm.name for vm in lab.vms if vm.role.policy.priority is Priority.NO_AUTO_START]:
         yield (
@@ -329,6 +339,11 @@ def _of_placement(lab: Lab) -> Iterator[str]:
         "Only the lab file's settings tie a VM to a host. If a virtual TPM, an assigned device, a local path or a "
         "private switch does, set the VM's `possible` owners."
     )
+    if crowded := first_start.crowded_volumes(lab):
+        yield (
+            f"The memory of the VMs takes no space on {listed(crowded)}. It would not fit, so on Windows Server they "
+            "all start only if their AutomaticStopAction is not Save."
+        )
     if any(resource.can_collide for role in lab.roles for resource in role.resources):
         yield "A role's program is taken to start on every possible owner, and its port to be free there."
     if any(node.chassis for node in lab.nodes):

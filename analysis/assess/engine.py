@@ -21,7 +21,7 @@ from node.core.placement.joint_moves import bound
 from sim.faults.run_seed import infrequent_gc
 
 from .any_placement import AnyPlacement
-from .assumptions import may_lack_facts, qualify, unsimulated_keys, why_witness_is_doubtful
+from .assumptions import may_lack_facts, qualify, unsimulated_keys, why_witness_is_doubtful, with_start_shortage
 from .cases import cases_of, catalogue_of, catalogue_of_case, cuts_vm_network
 from .conditions import stages_of
 from .damage import NeedsSimulation
@@ -284,7 +284,9 @@ def assess(
     chosen = cases_of(lab, depth) if cases is None else tuple(dict.fromkeys(cases))
     report = progress or (lambda _done, _total: None)
     report(0, 0)
-    assessor, results, reported = Assessor(lab, start), dict[FailureCase, CaseResult](), 0
+    assessor = Assessor(with_start_shortage(lab), start)
+    results: dict[FailureCase, CaseResult] = {}
+    reported = 0
     for case in _kinds_in_turn(chosen):
         results[case] = assessor.result(case)
         report(len(results), len(chosen))

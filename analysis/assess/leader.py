@@ -56,7 +56,7 @@ from node.core.migration.precopy import forecast
 from sim.world.migration_stream import BYTES_PER_S
 
 from .result import Downtime
-from .settling import HORIZON_US
+from .settling import horizon_us
 
 MIGRATION_US: Final = US_PER_S // 2
 """When the leader learns that a live migration has ended. The copy causes no downtime, so its length is kept apart."""
@@ -154,6 +154,7 @@ class Leader:
         self._status, self._out = _KnownStatus(), Outbox(NO_NODE)
         settings, timing = Settings(cluster.properties), cluster.timing()
         self._timing = timing
+        self._horizon_us = horizon_us(cluster.sets)
         beats = Heartbeats(NO_NODE, _INCARNATION, {}, timing, False, self._out)
         context = NodeContext(
             me=NO_NODE,
@@ -213,7 +214,7 @@ class Leader:
         self._stalled_until = max(self._stalled_until, self.now + us)
 
     def run(self, us: int | None = None) -> None:
-        """Advance by `us` microseconds, or until nothing will change within HORIZON_US."""
+        """Advance by `us` microseconds, or until nothing will change within `horizon_us`."""
         end = None if us is None else self.now + us
         self._changed_at = self.now
         while True:
@@ -252,7 +253,7 @@ class Leader:
                 self._changed_at = now
             return now
         wanted = (effect.at for effect in effects if isinstance(effect, SetTimer))
-        times: list[int] = [at for at in wanted if now < at <= self._changed_at + HORIZON_US]
+        times: list[int] = [at for at in wanted if now < at <= self._changed_at + self._horizon_us]
         if (left_us := self._resiliency.next_end_us(now, database)) is not None:
             times.append(now + left_us)
         return min([*times, *(timer[0] for timer in self._timers[:1])], default=None)

@@ -5,7 +5,7 @@ A lab has settled when it is *quiet* and nothing is *pending*:
 - It is quiet once it has had time to notice the last fault or change of membership, and no group has changed for a few
   heartbeats.
 - A group is pending while it starts, stops or moves, while it runs on an isolated node, or while the leader has
-  scheduled another attempt within HORIZON_US. A group whose disk is lost can never return, so its restarts are not
+  scheduled another attempt within `horizon_us`. A group whose disk is lost can never return, so its restarts are not
   awaited unless they can affect another group.
 
 Three kinds of work are left out:
@@ -21,10 +21,11 @@ Example: a host dies, and its VMs have a resiliency period of 240 s. The lab run
 and all is quiet, skips to one heartbeat before the period ends, and then runs until the VMs have started elsewhere.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from model.cluster.hardware import start_problem
+from model.cluster.policy import GroupSet
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState
 from model.history.facts import Fact, FactKind
@@ -40,8 +41,8 @@ from sim.world.machine import Machine
 from .cluster_probe import ClusterProbe, doomed_addresses
 
 STEP_US: Final = US_PER_S // 2
-HORIZON_US: Final = 15 * 60 * US_PER_S
-"""A VM that the cluster will not try to start within this time counts as down."""
+_MINUTE_US: Final = 60 * US_PER_S
+_SHORTEST_HORIZON_US: Final = 15 * _MINUTE_US
 LIMIT_US: Final = 24 * 3600 * US_PER_S
 """The longest simulation. Only the drain of a very large host comes near it."""
 QUIET_DELAYS: Final = 3
@@ -74,6 +75,15 @@ _PROGRESS: Final = frozenset(
     }
 )
 """Facts whose consequences either appear within QUIET_DELAYS or leave a group pending."""
+
+
+def horizon_us(sets: Iterable[GroupSet]) -> int:
+    """Return the time within which the cluster must try to start a VM, or the VM counts as down.
+
+    It outlasts every startup delay of the group `sets`, because a VM that waits for one does start.
+    """
+    longest_delay_us = 1000 * max((one.startup_delay_ms for one in sets if one.trigger_delay), default=0)
+    return max(_SHORTEST_HORIZON_US, longest_delay_us + _MINUTE_US)
 
 
 class Unsettled(RuntimeError):
@@ -120,6 +130,7 @@ class FastPace(Pace):
                 self._delay_us = max(self._delay_us, machine.timing.delay)
                 self._notice_us = max(self._notice_us, _time_to_notice_us(machine.timing))
         self._quiet_at = self._notice_us
+        self._horizon_us = max(horizon_us(probe.world.definition.sets) for probe in probes)
         self._horizon_from = self._quiet_at
         self._facts_read = [0] * len(probes)
         self._skips: list[tuple[int, int]] = []
@@ -159,8 +170,8 @@ class FastPace(Pace):
         return at + sum(us for when, us in self._skips if when < at)
 
     def _awaits_groups(self) -> bool:
-        """Return True if a group is pending. After HORIZON_US without a change, only a migration is awaited."""
-        if self._lab.now - self._horizon_from < HORIZON_US:
+        """Return True if a group is pending. After the horizon without a change, only a migration is awaited."""
+        if self._lab.now - self._horizon_from < self._horizon_us:
             return any(_pending(probe, self._given_up) for probe in self._probes)
         return self._migrates()
 
@@ -291,16 +302,17 @@ def _pending(probe: ClusterProbe, given_up: set[str]) -> bool:
 
 
 def _tries_again_soon(leader: Machine, groups: Sequence[Group], probe: ClusterProbe) -> bool:
-    """Return True if the leader will plan again, or retry one of `groups`, within HORIZON_US."""
+    """Return True if the leader will plan again, or retry one of `groups`, within the horizon."""
+    within_us = horizon_us(probe.world.definition.sets)
     plan_at = leader.timer_due(PLAN_TIMER)
-    if plan_at is not None and plan_at <= probe.world.now + HORIZON_US:
+    if plan_at is not None and plan_at <= probe.world.now + within_us:
         return True
     now = leader.clock()
     planned_at = max(SOON, now - QUIET_DELAYS * leader.timing.delay)  # a wait can end between two plans
     for group in groups:
         if waiting := leader.core.group_planner.waits.of(group):
             retry_at = waiting[1]
-            if retry_at is not None and planned_at < retry_at <= now + HORIZON_US:
+            if retry_at is not None and planned_at < retry_at <= now + within_us:
                 return True
     return False
 

@@ -83,7 +83,8 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
     }
     catch {
         "Stopped at ${node}: $_"
-        Stop-Maintenance $node
+        try { Stop-Maintenance $node }
+        catch { "$node may still be paused, or VMs may still be moving: $_" }
         exit 1
     }
 }

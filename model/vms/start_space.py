@@ -24,18 +24,23 @@ def shortage(
     for name, lun, space in volumes:
         if space.full:
             return f"{name} is full: {DISK_FULL}", remedy(name, space)
-        needed = _state_file_blocks(vm, space, profile) if lun == vm.disk.lun and not is_saved else 0
-        if space.free < needed:
-            free, size = describe_size(space.free * BLOCK_BYTES), describe_size(needed * BLOCK_BYTES)
-            problem = f"{name} has {free} free, but the VM's runtime state file needs {size}"
+        if lun == vm.disk.lun and not is_saved and (problem := state_file_shortage(vm, name, space, profile)):
             return f"{problem}: {DISK_FULL}", remedy(name, space)
     return None
 
 
-def _state_file_blocks(vm: Role, space: Space, profile: str) -> int:
-    """Return the free space that a start needs for the VM's memory."""
-    reserves = profile == "ws2008r2" or vm_settings.value(vm, "AutomaticStopAction") == "Save"
-    blocks = (vm.vm.memory_mb << 20) // BLOCK_BYTES
+def state_file_shortage(vm: Role, volume: str, space: Space, profile: str) -> str:
+    """Return why the volume of a VM's first disk has no room for its runtime state file, or ""."""
+    needed = state_file_blocks(vm, profile)
     # Labs give VMs real memory sizes for placement, but often only a token volume, on which no such VM could ever run.
-    is_to_scale = blocks < space.size
-    return blocks if reserves and is_to_scale else 0
+    is_to_scale = needed < space.size
+    if needed <= space.free or not is_to_scale:
+        return ""
+    free, size = describe_size(space.free * BLOCK_BYTES), describe_size(needed * BLOCK_BYTES)
+    return f"{volume} has {free} free, but the VM's runtime state file needs {size}"
+
+
+def state_file_blocks(vm: Role, profile: str) -> int:
+    """Return the space that Hyper-V reserves for the memory of a running VM."""
+    reserves = profile == "ws2008r2" or vm_settings.value(vm, "AutomaticStopAction") == "Save"
+    return (vm.vm.memory_mb << 20) // BLOCK_BYTES if reserves else 0

@@ -26,6 +26,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.resources import SERVICES
 from model.errors import Exit, Failure
 from model.formats.version import OLDEST_FORMAT
+from model.lab import first_start
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from model.values import replace
@@ -235,6 +236,7 @@ def _levels(lab: Lab, directory: LabDir) -> list[tuple[Lab, LabDir]]:
 
 def _create(lab: Lab, directory: LabDir, options: StartOptions) -> tuple[AppliedLab, dict[str, ClusterDefinition]]:
     sized = with_image_disks(lab)  # first, so that a bad image erases nothing
+    first_start.require_space(sized)
     if options.fresh:
         directory.reset()
     stored.check(lab, directory)

@@ -265,8 +265,8 @@ def test_site_with_most_votes_dies_at_once_and_takes_quorum_with_it(folder: User
     """If WEST-2 outlived WEST-1 by a moment, dynamic quorum would leave EAST-1 and the witness a majority."""
     (folder.path / "sites.toml").write_text(SITES)
     folder.up("sites.toml")
-    for _ in range(4):
-        folder.hvc("kill", "--compose", "site:West")
+    for targets in 2 * (["site:West"], ["WEST-1", "WEST-2"]):
+        folder.hvc("kill", "--compose", *targets)
         change = [str(folder.program), "set", "description", "changed", "--compose"]
         assert subprocess.run(change, cwd=folder.path, capture_output=True, check=False).returncode in NO_QUORUM
         folder.hvc("start", "--compose", "site:West")

@@ -104,8 +104,9 @@ def update(
     This is a rolling update that installs nothing. Each node gets its VMs back before the next node is drained.
     Unless you list the nodes yourself, those with the fewest VMs go first and the leader goes last.
 
-    A node whose drain keeps failing is resumed without a restart, and has failed. So has a node that is down. The exit
-    status is 0 only if no node has failed. --json prints the result of each node, also after a failure.
+    A node whose drain keeps failing is resumed without a restart, and has failed. So has a node that is down, whose
+    failback fails, or whose restart has left a VM without a role off. The exit status is 0 only if no node has failed.
+    --json prints the result of each node, also after a failure.
 
     \b
     hvc update --dry-run
@@ -128,7 +129,7 @@ def update(
             return await started.finish()
         finally:
             if as_json:
-                click.echo(json.dumps(started.record.document()))
+                click.echo(json.dumps(started.record.document() | {"warnings": started.warnings}))
 
     click.echo(result_of(selector, work).line(selector.options()), err=as_json)
 

@@ -239,11 +239,13 @@ class LocalEditor:
 
     async def preview(self) -> None:
         """Do the work of --dry-run. Raises Failure if the edit cannot be applied."""
+        from model.lab import first_start
         from orchestrator.driver.local import Local
         from orchestrator.launch import launcher
 
         launcher.require_startable(self._version.lab)
         if not self._directory.has_data:
+            first_start.require_space(self._version.lab)
             click.echo(f"{self._version.lab.name} has no data yet, and would be created.")
             return
         applied, edited = self._compare()

@@ -36,7 +36,7 @@ from model.scenario.targets import TargetKind, is_domain, target_kind
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
-from orchestrator.operate.faults import commands, injection
+from orchestrator.operate.faults import commands, fault_domains, injection
 
 _EXPLAINED: Final = {
     Ref.PROCESS: "NAME",
@@ -58,8 +58,11 @@ def _inject_observed(selector: LabSelector, fault: Fault) -> None:
     operate(selector, lambda observer: commands.inject(fault, observer.driver, observer))
 
 
-async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
-    """Raise Failure for a misspelt target among several, before the first is touched."""
+async def _prepare_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
+    """Raise Failure for a misspelt target before the first is touched. Halt the targets of a kill together."""
+    if isinstance(chosen[0], KillProcess):
+        await fault_domains.halt_targets(driver, [fault.target for fault in chosen])
+        return
     for fault in chosen[1:]:
         if isinstance(fault, BreakVm):
             driver.known_layout.find("VM", fault.target, [group.name for group in driver.definition.groups])
@@ -75,7 +78,7 @@ def _take_each[FaultT: TargetedFault](
     """Take each target, as Docker does, also after one is refused. Raises Failure with all refusals at the end."""
     if len(chosen) > 1:
         driver = current_driver(selector) if isinstance(chosen[0], BreakVm) else selector.driver()
-        asyncio.run(_require_targets(driver, chosen))
+        asyncio.run(_prepare_targets(driver, chosen))
     refusals = []
     for fault in chosen:
         try:

@@ -22,6 +22,7 @@ from model.changes.version import LabVersion
 from model.errors import Exit, Failure
 from model.formats import upgrades
 from model.formats.version import FORMAT
+from model.lab import first_start
 from model.lab.lab import Lab
 from model.values import Value, replace
 from orchestrator.driver import applied as records
@@ -127,8 +128,10 @@ def _prepare_services(lab: Lab, record: ProjectRecord, root: Path | None) -> Non
 def create_project(file: ComposeFile, definition: Path, root: Path | None) -> ProjectRecord:
     """Write all that a new project needs. `root` is the folder for the credentials. Raises Failure."""
     lab = file.read(was_secure=_was_secure(root))
+    sized = with_image_disks(lab)
+    first_start.require_space(sized)
     stored.save_project_format(definition)
-    record = project_record.record_of(with_image_disks(lab))
+    record = project_record.record_of(sized)
     if file.ports is not None:
         record = replace(record, ports=container_ports.of_switches(lab, file.listed_ports(), None))
     _prepare_services(lab, record, root)

@@ -8,7 +8,7 @@ from model.errors import Exit, Failure, find
 from model.scenario.fault_domains import domains
 from model.scenario.faults import KillProcess, ProcessFault, StartProcess
 from model.scenario.targets import ALL_NODES, SITE, is_domain
-from orchestrator.driver.driver import Driver
+from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessState
 from orchestrator.operate.done import OperationResult
 
@@ -22,7 +22,7 @@ def has_several_processes(driver: Driver, name: str) -> bool:
 
 async def kill(driver: Driver, name: str) -> OperationResult:
     """Kill all processes of a site or rack, or all nodes, simultaneously."""
-    fault = KillProcess(domain_named(driver, name) if is_domain(name) else ALL_NODES)
+    fault = _kill_of(driver, name)
     undo = f"hvc start {shlex.quote(fault.target)}"
     names = await _processes(driver, fault)
     if not names:
@@ -30,6 +30,21 @@ async def kill(driver: Driver, name: str) -> OperationResult:
     await halt(driver, names)
     await asyncio.gather(*(driver.kill(name) for name in names))
     return OperationResult(f"{fault.target} killed: {', '.join(names)}", "start it again", undo)
+
+
+async def halt_targets(driver: Driver, targets: Sequence[str]) -> None:
+    """`halt` the processes of several targets that one command kills. Raises Failure NOT_FOUND before it halts any."""
+    names = []
+    for target in targets:
+        if has_several_processes(driver, target):
+            names += await _processes(driver, _kill_of(driver, target))
+        else:
+            names.append((await member(driver, target)).name)
+    await halt(driver, list(dict.fromkeys(names)))
+
+
+def _kill_of(driver: Driver, name: str) -> KillProcess:
+    return KillProcess(domain_named(driver, name) if is_domain(name) else ALL_NODES)
 
 
 async def halt(driver: Driver, names: Sequence[str]) -> None:

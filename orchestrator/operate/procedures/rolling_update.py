@@ -236,12 +236,16 @@ class RollingUpdate:
             raise
         if failed := self.record.names(NodeUpdateStatus.FAILED):
             text = f"the update has failed on {len(failed)} of {count(len(self._nodes), 'node')}"
-            raise self._fail(UpdateStatus.PARTIALLY_FAILED, Failure(Exit.FAILED, text))
+            status = UpdateStatus.PARTIALLY_FAILED if len(failed) < len(self._nodes) else UpdateStatus.FAILED
+            raise self._fail(status, Failure(Exit.FAILED, text))
         self._store(self.record.ended(UpdateStatus.SUCCEEDED))
-        warnings = (
-            f"{vm} is not clustered, and was down while {host} restarted" for vm, host in self._unclustered.items()
-        )
-        return OperationResult(f"{count(len(self._nodes), 'node')} updated", warnings=tuple(warnings))
+        return OperationResult(f"{count(len(self._nodes), 'node')} updated", warnings=self.warnings)
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The outages that the run has caused so far."""
+        stopped = self._unclustered.items()
+        return tuple(f"{vm} is not clustered, and was down while {host} restarted" for vm, host in stopped)
 
     async def _update_all(self) -> None:
         if self._limits.require_all_nodes_online and (down := down_nodes(await self._observer.poll_all())):
@@ -294,8 +298,7 @@ class RollingUpdate:
         """Update a node or record its failure. Either way, try not to leave it paused."""
         try:
             await self._restart_with_retries(node)
-            self._note(node.name, status=NodeUpdateStatus.RESUMING)
-            await perform(self._observer, op.Resume(node.name, "immediate"))
+            await self._fail_back(node.name)
         except Failure as error:
             self._fail_node(node.name, error.text)
             if error.code != "draining":  # otherwise someone else has paused it
@@ -305,6 +308,14 @@ class RollingUpdate:
         else:
             self._note(node.name, status=NodeUpdateStatus.SUCCEEDED)
             self._progress(f"{node.name}: resumed")
+
+    async def _fail_back(self, name: str) -> None:
+        self._note(name, status=NodeUpdateStatus.RESUMING)
+        self._progress(f"{name}: failing back")
+        try:
+            await perform(self._observer, op.Resume(name, "immediate"))
+        except Failure as error:
+            raise error.reworded(f"it has restarted, but its failback has failed: {error.text}", error.remedy) from None
 
     async def _resume_failed(self, name: str) -> None:
         try:

@@ -33,7 +33,7 @@ class UpdateStatus(StrEnum):
     RUNNING = "Running"
     SUCCEEDED = "Succeeded"
     PARTIALLY_FAILED = "PartiallyFailed"
-    """The run has tried every node, and no more have failed than it tolerates."""
+    """The run has tried every node, some have succeeded, and no more have failed than it tolerates."""
     FAILED = "Failed"
     CANCELED = "Canceled"
 
@@ -83,7 +83,7 @@ class UpdateRun(Value):
         return [node.name for node in self.nodes if node.status is status]
 
     def document(self) -> dict[str, object]:
-        """Return the output of `hvc update --json`."""
+        """Return the record as `hvc update --json` prints it."""
         return {
             "id": self.id,
             "status": self.status,

@@ -6,6 +6,7 @@ from model import operations as op
 from model.cluster.core_groups import PENDING_STATES, WITNESS
 from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.history.brief import with_node_names
 from model.reply_codes import ReplyNote
@@ -33,12 +34,32 @@ async def _move(operation: op.Move, caller: Caller) -> OperationResult:
         return await _move_core_group(operation, caller)
     text = await send_and_follow(operation, operation.vm, caller)
     if text is not None:
-        return OperationResult(with_node_names(text, observer.driver.definition))
+        warnings = await _volume_warnings(observer, operation.vm)
+        return OperationResult(with_node_names(text, observer.driver.definition), warnings=warnings)
     snapshot = await observer.poll()
     name = group_name(observer.driver, operation.vm)
     row = snapshot.group(name)
     where = "" if row is None else f" to {snapshot.node_name(row.moving_to or row.owner)}"
     return continuing(f"{name} is moving{where}; see `hvc get group {shlex.quote(name)}`")
+
+
+async def _volume_warnings(observer: Observer, name: str) -> tuple[str, ...]:
+    """Return a warning for each volume that keeps a VM from serving clients, although its role has come online."""
+    cluster = observer.driver.definition
+    luns = next((group.luns for group in cluster.groups if group.name.lower() == name.lower()), ())
+    if not any(volume.lun in luns for volume in cluster.volumes):
+        return ()
+    snapshot = await observer.poll()
+    row = snapshot.group(group_name(observer.driver, name))
+    if snapshot.best is None or row is None or row.state is not GroupState.ONLINE:
+        return ()
+    warnings = []
+    for volume in snapshot.best.volumes:
+        is_blocked = volume.space.full or (volume.stalled and volume.coordinator != row.owner)
+        if volume.lun in luns and is_blocked:
+            problem = "full" if volume.space.full else "stalled on its coordinator"
+            warnings.append(f"{row.name} cannot serve clients, because {volume.name} is {problem}; see `hvc status`")
+    return tuple(warnings)
 
 
 def _names_core_group(definition: ClusterDefinition, name: str, core_group: str) -> bool:
@@ -65,11 +86,13 @@ async def _set_online(operation: op.Online | op.Offline, caller: Caller) -> Oper
 
 
 async def _start_result(observer: Observer, name: str, result: OperationResult) -> OperationResult:
-    """Return the result of a start. If the cluster saw nothing to do, warn about a group that is not served."""
+    """Return the result of a start. Warn about a blocked volume, or if an unchanged group is not served."""
     groups = {group.name.lower(): group.name for group in observer.driver.definition.groups}
     group = groups.get(name.lower())
-    if group is None or ReplyNote.UNCHANGED not in result.notes:
+    if group is None:
         return result
+    if ReplyNote.UNCHANGED not in result.notes:
+        return replace(result, warnings=await _volume_warnings(observer, group))
     reason = (await observer.snapshot()).why_unserved(group)
     if not reason:
         return result

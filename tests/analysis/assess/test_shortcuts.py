@@ -1,13 +1,14 @@
 """The shortcuts of the simulation change no outcome: the plain simulator and written scenarios agree with it."""
 
 import random
+from collections.abc import Callable
 
 import pytest
 
 from analysis.assess.cases import cases_of
 from analysis.assess.engine import assess
 from analysis.assess.replay import scenario_of
-from analysis.assess.result import CaseResult, FailureCase, PairOrder
+from analysis.assess.result import Assessment, CaseResult, FailureCase, PairOrder
 from analysis.assess.simulation import simulate
 from model.lab import scenario_file
 from model.lab.lab import Lab
@@ -52,6 +53,19 @@ def test_assessment_waits_for_a_group_set_to_time_out() -> None:
     sets = '[[set]]\nname = "one"\ngroups = ["V1"]\n[[set]]\nname = "two"\ngroups = ["V2"]\nafter = ["one"]'
     found = assess(design(["memory_mb = 1024"], ["memory_mb = 2048", ""], sets), [])
     assert [vm.name for vm in found.already_down] == ["V1"]
+
+
+@pytest.mark.parametrize("engine", [assess, pytest.param(simulate, marks=pytest.mark.search)])
+def test_vm_that_waits_twenty_minutes_for_its_group_set_is_late_but_not_down(
+    engine: Callable[[Lab, list[FailureCase]], Assessment],
+) -> None:
+    first = '[[set]]\nname = "one"\ngroups = ["V1"]\nstartup_delay_ms = 1200000'
+    second = '[[set]]\nname = "two"\ngroups = ["V2"]\nafter = ["one"]'
+    lab = design([""] * 3, ['owner = "H1"'] * 2, "[properties]\ngroup_dependency_timeout_ms = 3600000", first, second)
+    found = engine(lab, [case("host H1")])
+    outcome = found.results[0].worst
+    assert (found.already_down, outcome.vms_down) == ((), ())
+    assert 1200 < outcome.downtime.total < 1260
 
 
 def test_assessment_waits_until_a_new_cluster_gives_up_on_the_last_owner() -> None:

@@ -168,6 +168,14 @@ def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_
 
 
 @pytest.mark.system
+def test_move_warns_if_the_volume_keeps_the_vm_from_serving(lab: Lab) -> None:
+    assert not lab.move("Web", to="HV2").warning
+    lab.move_csv("Volume1", to="HV3")
+    lab.stall_coordinator("Volume1")
+    assert "Volume1" in str(lab.move("Web", to="HV1").warning)
+
+
+@pytest.mark.system
 def test_update_names_a_vm_without_a_role_and_fails_if_that_stays_off(lab: Lab) -> None:
     def hvc(*arguments: str) -> None:
         subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=TIMEOUT_S, check=True)
@@ -175,7 +183,7 @@ def test_update_names_a_vm_without_a_role_and_fails_if_that_stays_off(lab: Lab) 
     hvc("add", "vm", "Solo", "--no-role", "--node", "HV3", "--set", "Memory.Startup=64MB")
     assert "Solo" in str(lab.update(["HV3"]).warning)
     hvc("set", "vm", "Solo", "AutomaticStartAction=Nothing")
-    assert update(lab, "HV3") == (Exit.FAILED, "PartiallyFailed", [("HV3", "Failed", 1)])
+    assert update(lab, "HV3") == (Exit.FAILED, "Failed", [("HV3", "Failed", 1)])
 
 
 @pytest.mark.system
