@@ -3,9 +3,9 @@
 Drains, patches, restarts and resumes each of the other nodes of this cluster, one at a time.
 
 .DESCRIPTION
-The script restarts a node only after its drain has completed, and only while all other nodes are up and the storage
-works. If a step fails or takes too long, it resumes the node that it was working on, cancels the live migrations, and
-exits with status 1.
+The script restarts a node only once no VM runs on it, and only while all other nodes are up and the storage works.
+If a step fails or takes too long, it resumes the node that it was working on, cancels the live migrations, and exits
+with status 1.
 
 .EXAMPLE
 hvc pwsh examples/powershell/Invoke-PatchNight.ps1
@@ -68,6 +68,9 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         $null = $node | Suspend-ClusterNode -Drain
         Wait-Until 'the drain' { $node.DrainStatus -ne 'InProgress' }
         if ($node.DrainStatus -ne 'Completed') { throw 'the drain failed' }
+        # A drain leaves the VMs without a cluster role where they are.
+        $left = Get-VM -ComputerName $node.Name | Where-Object State -notin 'Off', 'Saved'
+        if ($left) { throw "a restart would stop $($left.Name -join ', ')" }
         "$node is drained"
         & $Install $node.Name
         Assert-OthersUp $node

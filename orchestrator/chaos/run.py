@@ -29,7 +29,7 @@ from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.process_faults import process_faults
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.scenario.cluster import ClusterUnderTest
-from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
+from orchestrator.scenario.run import attached, attacking, healthy_limit_s, require_no_lasting_problem, until_healthy
 from orchestrator.waiting import waiting_for
 from runs.chaos.attacks import Attack, possible_attacks
 from runs.chaos.design import AssessedDesign
@@ -116,6 +116,7 @@ class ChaosRun:
         options = self._options
         start = await until_healthy(clusters)
         require_cluster(start[0].definition)
+        require_no_lasting_problem(start)
         if options.criteria.client and not start[0].definition.real_vms:
             remedy = "give a VM an `image`, or use --workload and --verify"
             raise Failure(

@@ -148,11 +148,28 @@ def _processes(members: Iterable[LabMember]) -> dict[str, str]:
 def _not_starting(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     """Return the groups and resources that the cluster will not try again in time."""
     at_rest = _is_at_rest(snapshot)
-    return {
-        problem.name: f"{problem.name} is not online: {problem.reason} (try again with `{problem.remedy}`)"
-        for problem in snapshot.problems()
-        if problem.retry_s is None or problem.retry_s > within_s or (problem.retry_s == 0 and at_rest)
-    }
+    dependents = _dependents(snapshot)
+    found = {}
+    for problem in snapshot.problems():
+        if problem.retry_s is None:
+            is_late = True
+        elif problem.retry_s == 0:
+            is_late = at_rest
+        else:
+            # A group that waits for a set reports the end of GroupDependencyTimeout, but the set may start any time.
+            is_late = problem.retry_s > within_s and problem.name not in dependents
+        if is_late:
+            found[problem.name] = f"{problem.name} is not online: {problem.reason} (try again with `{problem.remedy}`)"
+    return found
+
+
+def _dependents(snapshot: Snapshot) -> set[str]:
+    """Return the groups that start after a group set, apart from those that have failed."""
+    names: set[str] = set()
+    for group_set in snapshot.definition.sets:
+        if group_set.after:
+            names.update(group_set.groups)
+    return names - {group.name for group in snapshot.groups if group.state is GroupState.FAILED}
 
 
 def _without_volume(snapshot: Snapshot) -> dict[str, str]:

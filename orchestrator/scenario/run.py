@@ -18,7 +18,7 @@ from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
 from model.scenario.faults import Fault
 from model.scenario.restorable import require_restorable
-from model.status import redundancy
+from model.status import health, redundancy
 from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.clients.probe import INTERVAL_S
@@ -158,6 +158,8 @@ async def run_in_running_lab(
     require_no_own_lab(scenario)
     async with attached(driver, progress) as levels, attacking(levels, "hvc run --running", progress) as claim:
         snapshots = await until_healthy(levels)
+        if scenario.criteria is not None:
+            require_no_lasting_problem(snapshots)
         roles = {group.name for group in snapshots[0].definition.groups if group.resources}
         vms = {group.name: bool(group.checkpoints) for group in snapshots[0].groups if group.name not in roles}
         require_restorable(
@@ -210,6 +212,14 @@ async def until_healthy(levels: Sequence[ClusterUnderTest]) -> list[Snapshot]:
     """Wait until each cluster is healthy, and return their snapshots. Raises Failure as `Observer.until` does."""
     limit_s = await healthy_limit_s(levels)
     return [await level.observer.until_healthy(limit_s) for level in levels]
+
+
+def require_no_lasting_problem(snapshots: Sequence[Snapshot]) -> None:
+    """Raise Failure (REFUSED) if a lab has a problem that no wait ends, so that no run could call it recovered."""
+    for snapshot in snapshots:
+        if problems := snapshot.reported_problems():
+            text = f"{snapshot.definition.name} is not healthy, so no fault was injected: {health.summarize(problems)}"
+            raise Failure(Exit.REFUSED, text)
 
 
 async def _run_in(

@@ -51,6 +51,9 @@ switch ($module.Params.state) {
         if ($module.Result.changed) { $null = $node | Suspend-ClusterNode -Drain }
         Wait-Until "the drain of $node" { $node.DrainStatus -ne 'InProgress' }
         if ($node.DrainStatus -ne 'Completed') { $module.FailJson("The drain of $node failed.") }
+        # A drain leaves the VMs without a cluster role where they are.
+        $left = Get-VM | Where-Object State -notin 'Off', 'Saved'
+        if ($left) { $module.FailJson("A restart of $node would stop $($left.Name -join ', ').") }
     }
     'up' {
         if ($node.State -eq 'Paused') {

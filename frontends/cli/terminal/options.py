@@ -72,7 +72,7 @@ timeout_option = click.option(
     "--timeout",
     type=TIME,
     help=f"How long to wait. Default: {HEALTHY_TIMEOUT_S:g}s or two detection times if that is longer, plus the "
-    "longest `boot_s` of the readiness probes.",
+    "longest `boot_s` of the readiness probes, plus GroupDependencyTimeout if group sets have a start order.",
 )
 WAIT: Final = click.option(
     "--wait",
@@ -340,9 +340,14 @@ async def timeout_or_default(timeout_s: float | None, driver: Driver) -> float:
     """Return the seconds that the value of `timeout_option` stands for."""
     from orchestrator.observe.readiness import boot_allowance_s
 
+    if timeout_s:
+        return timeout_s
+    timing = driver.definition.timing()
     # After a start, the nodes wait for a detection time before they elect a leader.
-    forming_s = 2 * driver.definition.timing().shortest_detection / US_PER_S
-    return timeout_s or max(HEALTHY_TIMEOUT_S, forming_s) + await boot_allowance_s(driver)
+    forming_s = 2 * timing.shortest_detection / US_PER_S
+    has_start_order = any(group_set.after for group_set in driver.definition.sets)
+    ordering_s = timing.group_dependency / US_PER_S if has_start_order else 0
+    return max(HEALTHY_TIMEOUT_S, forming_s) + ordering_s + await boot_allowance_s(driver)
 
 
 def operate(selector: LabSelector, work: Callable[[Observer], Awaitable[OperationResult]]) -> None:

@@ -89,6 +89,18 @@ def test_example_moves_no_vm_while_a_coordinator_is_stalled(lab: Lab, runs_on: s
     assert (web.owner, web.served) == ("HV1", True)
 
 
+@pytest.mark.needs("docker")
+def test_example_restarts_no_host_on_which_a_vm_without_a_role_runs(lab: Lab) -> None:
+    add = [find_hvc(), "add", "vm", "Solo", "--no-role", "--node", "HV1", "--set", "Memory.Startup=64MB"]
+    subprocess.run([*add, "--state", str(lab.state_dir)], timeout=120, check=True)
+    before = incarnations(lab)
+    with sandboxed(lab, "HV3", "-Command", SCRIPT) as process:
+        output = "Stopped at HV1: a restart would stop Solo\n"
+        assert (process.communicate(timeout=120), process.returncode) == ((output, ""), 1)
+    assert restarted_since(lab, before) == set()
+    assert_at_rest(lab)
+
+
 def test_cmdlets_show_a_drain_that_fails_or_hangs(lab: Lab) -> None:
     """See failed_drain.ps1."""
     lab.hang_migrations("HV2")

@@ -8,6 +8,8 @@ from typing import cast
 
 import pytest
 
+from frontends.cli.terminal.options import timeout_or_default
+from model.cluster.policy import GroupSet
 from model.cluster.vocabulary import (
     FencingToken,
     GroupState,
@@ -138,6 +140,19 @@ def test_problem_that_may_pass_is_no_obstacle(state: Snapshot) -> None:
     assert obstacles.to_health(state, 60) == {}
 
 
+@pytest.mark.parametrize(
+    ("after", "state", "blocked"),
+    [(("db",), GroupState.OFFLINE, False), (("db",), GroupState.FAILED, True), ((), GroupState.OFFLINE, True)],
+)
+def test_late_retry_is_no_obstacle_for_a_group_that_waits_for_a_set(
+    after: tuple[str, ...], state: GroupState, blocked: bool
+) -> None:
+    waits = lab(lambda reply: with_group(reply, state=state, problem=ProblemView("", 600_000_000)))
+    sets = (GroupSet("db", ()), GroupSet("web", ("D1",), after))
+    waits = replace(waits, definition=replace(waits.definition, sets=sets))
+    assert bool(obstacles.to_start(["D1"])(waits, 30)) == blocked
+
+
 def test_paused_node_ends_a_start_only_once_the_vms_run() -> None:
     assert obstacles.remaining(lab(paused, starting), 60) == {}
     assert list(obstacles.remaining(lab(paused), 60)) == ["HyperV-3"]
@@ -199,3 +214,10 @@ def test_wait_for_a_vm_ends_if_its_volume_needs_an_operator(state: ResourceState
     now = lab(starting, lambda reply: replace(with_group(reply, lun=LunId(2)), volumes=(volume,)))
     text = obstacles.to_start(["D1"])(now, 60).get("D1", "")
     assert ("`hvc volume online Volume1`" in text) is blocked
+
+
+@pytest.mark.parametrize(("after", "timeout_s"), [((), 60), (("db",), 660)])
+async def test_default_timeout_outlasts_a_start_order(after: tuple[str, ...], timeout_s: float) -> None:
+    sets = (GroupSet("db", ()), GroupSet("web", ("D1",), after))
+    driver = cast("Driver", SimpleNamespace(definition=replace(lab().definition, sets=sets)))
+    assert await timeout_or_default(None, driver) == timeout_s

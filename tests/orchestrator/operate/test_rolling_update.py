@@ -161,6 +161,7 @@ def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_
     lab.wait_until_healthy()
     lab.hang_migrations("HV1")
     assert (assess("drains") == Exit.OK, assess("hosts")) == (False, Exit.OK)
+    assert status_of("chaos", "--kind", "drain", "--target", "HV2", "--minutes", "0.1") == Exit.REFUSED
     assert status_of("move", "Web", "--wait", "1s") == Exit.TIMEOUT
     assert status_of("drain", "HV1", "--wait", "1s") == Exit.TIMEOUT
     assert status_of("resume", "HV1") == Exit.OK
