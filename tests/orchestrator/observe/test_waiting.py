@@ -216,8 +216,9 @@ def test_wait_for_a_vm_ends_if_its_volume_needs_an_operator(state: ResourceState
     assert ("`hvc volume online Volume1`" in text) is blocked
 
 
-@pytest.mark.parametrize(("after", "timeout_s"), [((), 60), (("db",), 660)])
+@pytest.mark.parametrize(("after", "timeout_s"), [((), 60), (("db",), 120)])
 async def test_default_timeout_outlasts_a_start_order(after: tuple[str, ...], timeout_s: float) -> None:
+    """GroupDependencyTimeout is 600 s, and the lab runs ten times as fast."""
     sets = (GroupSet("db", ()), GroupSet("web", ("D1",), after))
     driver = cast("Driver", SimpleNamespace(definition=replace(lab().definition, sets=sets)))
     assert await timeout_or_default(None, driver) == timeout_s
