@@ -44,6 +44,7 @@ def qualify(lab: Lab, timing: Timing, result: CaseResult, witness_doubt: str) ->
     if result.worst.quorum and any(vm.fate is not VmFate.STALLED and vm.reason not in _WHEREVER_PLACED for vm in vms):
         topics.add(PLACEMENT)
     assumed = [*_present_state(lab, result), *_unset_keys(lab, result.case, topics), *_unfenced(lab, result.case)]
+    assumed += _restart_after_drain(lab, result.case)
     assumed += _slowed_down(lab, timing, result.case, vms)
     assumed += [
         assumption.text for assumption in lab.assumptions if not assumption.confirmed and _affects(assumption, topics)
@@ -106,6 +107,16 @@ def _unfenced(lab: Lab, case: FailureCase) -> Iterator[str]:
     names = [role.name for role in lab.roles if not role.has_disk]
     if names and _splits(lab, case):
         yield f"Two copies of {listed(names)} may run until one side has lost quorum. To fence a role, give it a disk."
+
+
+def _restart_after_drain(lab: Lab, case: FailureCase) -> Iterator[str]:
+    """Yield a sentence if the cluster survives the drain of a host only as long as that host keeps its vote."""
+    if case.second is not None or case.first.kind is not FailureKind.DRAIN or lab.properties.dynamic_quorum:
+        return
+    has_witness = lab.witness_lun is not None or lab.file_witness is not None
+    loss = FailureCase(replace(case.first, kind=FailureKind.HOST))
+    if not has_witness and _needs_witness(lab, loss):
+        yield "The drained host is not restarted, because the cluster would lose quorum. To allow that, add a witness."
 
 
 def _slowed_down(lab: Lab, timing: Timing, case: FailureCase, results: Iterable[VmResult]) -> Iterator[str]:

@@ -3,9 +3,9 @@
 Drains, patches, restarts and resumes each of the other nodes of this cluster, one at a time.
 
 .DESCRIPTION
-The script restarts a node only once no VM runs on it, and only while all other nodes are up and the storage works.
-If a step fails or takes too long, it resumes the node that it was working on, cancels the live migrations, and exits
-with status 1.
+The script restarts a node only once no VM runs on it, and only while all other nodes are up, the storage works,
+and the cluster can spare the node's vote. If a step fails or takes too long, it resumes the node that it was working
+on, cancels the live migrations, and exits with status 1.
 
 .EXAMPLE
 hvc pwsh examples/powershell/Invoke-PatchNight.ps1
@@ -45,6 +45,22 @@ function Test-Storage {
     -not $blocked -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
+# Dynamic quorum can make up for one node that leaves in order. Otherwise the remaining votes must be a majority.
+function Test-QuorumWithout($Node) {
+    $quorum = Get-ClusterQuorum
+    if ($quorum.QuorumType -eq 'DiskOnly') { return $true }
+    $voters = @(Get-ClusterNode | Where-Object NodeWeight -ne 0)
+    $others = @($voters | Where-Object { $_ -ne $Node })
+    $votes = @($others | Where-Object State -in 'Up', 'Paused').Count
+    if ((Get-Cluster).DynamicQuorum -and $votes -eq $others.Count) { return $votes -gt 0 }
+    $total = $voters.Count
+    if ($quorum.QuorumResource) {
+        $total++
+        if ($quorum.QuorumResource.State -eq 'Online') { $votes++ }
+    }
+    2 * $votes -gt $total
+}
+
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
 function Stop-Maintenance($Node) {
@@ -75,6 +91,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         & $Install $node.Name
         Assert-OthersUp $node
         Wait-Until 'the storage to work' { Test-Storage }
+        if (-not (Test-QuorumWithout $node)) { throw 'a restart would endanger quorum' }
         Restart-Computer -ComputerName $node.Name -Force -Wait
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
         Wait-Until 'the storage to work' { Test-Storage }

@@ -25,10 +25,10 @@ AutoBalancerMode = 0
 """
 
 
-def patch_lab(nodes: int = 3) -> AbstractContextManager[Lab]:
+def patch_lab(nodes: int = 3, properties: str = "") -> AbstractContextManager[Lab]:
     """Run a lab without a witness, in which HV1 has the VM Web, and HV2 has Mail and SQL."""
     hosts = ", ".join(f'{{ name = "HV{number}" }}' for number in range(1, nodes + 1))
-    return client_lab(f"node = [{hosts}]{_LAB}")
+    return client_lab(f"node = [{hosts}]{_LAB}{properties}")
 
 
 def allow_live_migration(lab: Lab, *, allowed: bool) -> None:

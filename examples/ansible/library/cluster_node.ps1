@@ -1,7 +1,7 @@
 #!powershell
 # An Ansible module that drains or resumes the node on which it runs. It needs nothing but ansible-core.
 #
-#   drained   pause the node, wait until it is empty, and return the `roles` that it had
+#   drained   pause the node, wait until it can be restarted without an outage, and return the `roles` that it had
 #   up        resume the node, and begin the failback
 #   settled   wait until no role is moving, and check that `roles` are online on the node
 #   aborted   resume the node without a failback, and cancel the cluster's live migrations
@@ -39,6 +39,22 @@ function Test-Storage {
     -not $blocked -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
+# Dynamic quorum can make up for one node that leaves in order. Otherwise the remaining votes must be a majority.
+function Test-QuorumWithout($Node) {
+    $quorum = Get-ClusterQuorum
+    if ($quorum.QuorumType -eq 'DiskOnly') { return $true }
+    $voters = @(Get-ClusterNode | Where-Object NodeWeight -ne 0)
+    $others = @($voters | Where-Object { $_ -ne $Node })
+    $votes = @($others | Where-Object State -in 'Up', 'Paused').Count
+    if ((Get-Cluster).DynamicQuorum -and $votes -eq $others.Count) { return $votes -gt 0 }
+    $total = $voters.Count
+    if ($quorum.QuorumResource) {
+        $total++
+        if ($quorum.QuorumResource.State -eq 'Online') { $votes++ }
+    }
+    2 * $votes -gt $total
+}
+
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
 switch ($module.Params.state) {
@@ -54,6 +70,7 @@ switch ($module.Params.state) {
         # A drain leaves the VMs without a cluster role where they are.
         $left = Get-VM | Where-Object State -notin 'Off', 'Saved'
         if ($left) { $module.FailJson("A restart of $node would stop $($left.Name -join ', ').") }
+        if (-not (Test-QuorumWithout $node)) { $module.FailJson("A restart of $node would endanger quorum.") }
     }
     'up' {
         if ($node.State -eq 'Paused') {

@@ -48,7 +48,7 @@ def drain(
     """Pause a node and move its VMs to other nodes.
 
     A paused node keeps its vote, but accepts no VMs until you run `hvc resume`. The command returns when the node
-    is empty and safe to restart; --wait sets a time limit. (Suspend-ClusterNode returns immediately unless you pass
+    has no clustered VM left; --wait sets a time limit. (Suspend-ClusterNode returns immediately unless you pass
     -Wait.)
 
     \b

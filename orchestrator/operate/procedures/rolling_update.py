@@ -319,11 +319,11 @@ class RollingUpdate:
 
     async def _resume_failed(self, name: str) -> None:
         try:
-            resumed = await perform(self._observer, op.Resume(name))
+            await perform(self._observer, op.Resume(name))
         except Failure as error:
             text = f"{name} may still be paused: {error.text}"
             raise Failure(Exit.FAILED, text, f"see `hvc status`; then `hvc resume {name}`") from None
-        self._progress(resumed.text)
+        self._progress(f"{name}: resumed after its failure")
 
     async def _restart_with_retries(self, node: NodeDefinition) -> None:
         attempts = 1 + self._limits.max_retries_per_node

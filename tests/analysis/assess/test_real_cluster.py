@@ -374,3 +374,9 @@ def test_imported_names_and_assumptions_reach_every_output(tmp_path: Path, capsy
 def test_report_says_that_the_failure_of_a_chassis_is_not_assessed(key: str, is_named: bool) -> None:
     lab = design([f'{key} = "A"', f'{key} = "B"'], [ON_H1], SHARE, profile="ws2022")
     assert any("chassis is not assessed" in text for text in assess(lab).assumptions) is is_named
+
+
+@pytest.mark.parametrize(("hosts", "witness", "is_said"), [(2, "", True), (2, DISK, False), (3, "", False)])
+def test_drain_says_if_the_restart_of_its_host_would_lose_quorum(hosts: int, witness: str, is_said: bool) -> None:
+    lab = design(["memory_mb = 8192"] * hosts, ['owner = "H1"'], witness, profile="ws2008r2")
+    assert bool(result_of(lab, "drain H1").assumptions) == is_said

@@ -101,6 +101,18 @@ def test_example_restarts_no_host_on_which_a_vm_without_a_role_runs(lab: Lab) ->
     assert_at_rest(lab)
 
 
+@pytest.mark.needs("docker")
+@pytest.mark.parametrize(("nodes", "dynamic", "restarted"), [(2, 0, set()), (2, 1, {"HV1"}), (3, 0, {"HV1", "HV3"})])
+def test_example_restarts_only_hosts_whose_vote_can_be_spared(nodes: int, dynamic: int, restarted: set[str]) -> None:
+    with patch_lab(nodes, "" if dynamic else "dynamic_quorum = false\ndynamic_witness = false") as lab:
+        before = incarnations(lab)
+        with sandboxed(lab, "HV2", "-Command", SCRIPT) as process:
+            _, errors = process.communicate(timeout=180)
+        assert (process.returncode, errors) == (0 if restarted else 1, "")
+        assert restarted_since(lab, before) == restarted
+        assert_at_rest(lab)
+
+
 def test_cmdlets_show_a_drain_that_fails_or_hangs(lab: Lab) -> None:
     """See failed_drain.ps1."""
     lab.hang_migrations("HV2")
