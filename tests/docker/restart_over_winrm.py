@@ -11,6 +11,8 @@ import sys
 import time
 from pathlib import Path
 
+SHELL_NOT_FOUND = 0x8033805B
+
 
 def hvc(*arguments: str) -> str:
     return subprocess.run(["hvc", *arguments], stdout=subprocess.PIPE, text=True, timeout=240, check=True).stdout
@@ -22,7 +24,7 @@ def main() -> None:
     sys.path.append(sys.argv[1])
     import winrm
     from pypsrp.client import Client
-    from pypsrp.exceptions import WinRMTransportError
+    from pypsrp.exceptions import WinRMTransportError, WSManFaultError
 
     hvc("up", "two-nodes", "--winrm")
     lab = Path.home() / ".local/state/hvcluster/TWO-NODES"
@@ -34,7 +36,14 @@ def main() -> None:
         return next(int(record["pid"]) for record in records if record["spec"]["name"] == "HV-2")
 
     def psrp(script: str) -> object:
-        return Client("127.0.0.1", port=port, username="Administrator", password=password, ssl=False).execute_ps(script)
+        client = Client("127.0.0.1", port=port, username="Administrator", password=password, ssl=False)
+        try:
+            return client.execute_ps(script)
+        except WSManFaultError as error:
+            # If the node is back when pypsrp repeats its Receive, that node no longer has the shell.
+            if error.code != SHELL_NOT_FOUND:
+                raise
+            return None
 
     def cmd(line: str) -> object:
         return winrm.Session(f"127.0.0.1:{port}", auth=("Administrator", password), transport="ntlm").run_cmd(line)
