@@ -111,12 +111,13 @@ def _unfenced(lab: Lab, case: FailureCase) -> Iterator[str]:
 
 def _restart_after_drain(lab: Lab, case: FailureCase) -> Iterator[str]:
     """Yield a sentence if the cluster survives the drain of a host only as long as that host keeps its vote."""
-    if case.second is not None or case.first.kind is not FailureKind.DRAIN or lab.properties.dynamic_quorum:
+    if case.second is not None or case.first.kind is not FailureKind.DRAIN:
         return
-    has_witness = lab.witness_lun is not None or lab.file_witness is not None
+    voters = [node.name for node in lab.nodes if node.weight and not (node.outside or node.failed)]
+    has_spare_vote = lab.properties.dynamic_quorum or lab.witness_lun is not None or lab.file_witness is not None
     loss = FailureCase(replace(case.first, kind=FailureKind.HOST))
-    if not has_witness and _needs_witness(lab, loss):
-        yield "The drained host is not restarted, because the cluster would lose quorum. To allow that, add a witness."
+    if voters == [case.first.target] or (not has_spare_vote and _needs_witness(lab, loss)):
+        yield "The drained host is not restarted, because the cluster would lose quorum. To allow that, add a vote."
 
 
 def _slowed_down(lab: Lab, timing: Timing, case: FailureCase, results: Iterable[VmResult]) -> Iterator[str]:

@@ -423,14 +423,20 @@ class Observer:
         except grpc.aio.AioRpcError:
             return
 
-    async def all_facts(self, *, earlier: bool = False) -> list[RecordedFact]:
-        """Return the facts of all responding nodes, ordered by this machine's monotonic clock. See `facts`."""
+    async def all_facts(
+        self, *, earlier: bool = False, starts: Mapping[NodeId, int] | None = None
+    ) -> list[RecordedFact]:
+        """Return the facts of all responding nodes, ordered by this machine's monotonic clock. See `facts`.
+
+        `starts` has the first sequence number for the nodes whose facts are not needed from the beginning.
+        """
         addresses = await self.driver.addresses()
         running = {m.node for m in await self.driver.members() if m.state is ProcessState.RUNNING}
 
         async def read(node: NodeId, address: Address) -> list[RecordedFact]:
             facts: list[RecordedFact] = []
-            async for fact in self.facts(node, address, earlier=earlier):
+            start = starts.get(node, 0) if starts else 0
+            async for fact in self.facts(node, address, start=start, earlier=earlier):
                 facts.append(fact)
                 if len(facts) >= MAX_FACTS:
                     break

@@ -3640,8 +3640,8 @@ class Calls(ABC):
         """Run a rolling update: drain each node in turn, restart its host, and resume it with failback.
 
         By default, nodes with the fewest VMs go first and the leader goes last. A node whose drain keeps failing is
-        resumed without a restart, and has failed. So has a node that is down, or whose restart has left a VM without
-        a role off.
+        resumed without a restart, and has failed. So has a node that is down, whose roles do not return or keep
+        failing, or whose restart has left a VM without a role off.
 
         Args:
             nodes: The nodes to update, in order. Default: all members.

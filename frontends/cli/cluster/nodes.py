@@ -105,8 +105,8 @@ def update(
     Unless you list the nodes yourself, those with the fewest VMs go first and the leader goes last.
 
     A node whose drain keeps failing is resumed without a restart, and has failed. So has a node that is down, whose
-    failback fails, or whose restart has left a VM without a role off. The exit status is 0 only if no node has failed.
-    --json prints the result of each node, also after a failure.
+    failback fails, whose roles keep failing, or whose restart has left a VM without a role off. The exit status is 0
+    only if no node has failed. --json prints the result of each node, also after a failure.
 
     \b
     hvc update --dry-run

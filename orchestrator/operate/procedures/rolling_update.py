@@ -9,6 +9,7 @@ Sources: Microsoft Learn, Invoke-CauRun and "Cluster-Aware Updating advanced opt
 
 import asyncio
 import shlex
+from collections import Counter
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
@@ -27,6 +28,7 @@ from model.cluster.vocabulary import (
 from model.cluster.votes import Configuration, Voter
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.history.facts import FactKind
 from model.operations.cluster import require_cluster
 from model.operations.nodes import left_paused
 from model.status import health
@@ -122,7 +124,8 @@ async def update(
     """Run a rolling update: drain each node in turn, restart its host, and resume it with failback.
 
     By default, nodes with the fewest VMs go first and the leader goes last. A node whose drain keeps failing is resumed
-    without a restart, and has failed. So has a node that is down, or whose restart has left a VM without a role off.
+    without a restart, and has failed. So has a node that is down, whose roles do not return or keep failing, or whose
+    restart has left a VM without a role off.
 
     Raises:
         NOT_FOUND: The lab has no such node.
@@ -177,7 +180,8 @@ def _require_spare(snapshot: Snapshot, name: str) -> None:
         return
     down = ", ".join(down_nodes(snapshot))
     text = f"a restart of {name} would endanger quorum" + (f" (down: {down})" if down else "")
-    raise _UpdateStopped(Exit.REFUSED, text, "start the nodes that are down, or add a witness", code="quorum")
+    remedy = "start the nodes that are down, or add a witness" if down else "add a witness, or give more nodes a vote"
+    raise _UpdateStopped(Exit.REFUSED, text, remedy, code="quorum")
 
 
 def _require_no_other_maintenance(snapshot: Snapshot, name: str) -> None:
@@ -218,6 +222,7 @@ class RollingUpdate:
         progress: Progress,
     ) -> None:
         self.record = update_runs.begin(observer.driver.host_data, [node.name for node in nodes])
+        self.warnings: list[str] = []
         self._observer = observer
         self._nodes = nodes
         self._limits = limits
@@ -239,13 +244,7 @@ class RollingUpdate:
             status = UpdateStatus.PARTIALLY_FAILED if len(failed) < len(self._nodes) else UpdateStatus.FAILED
             raise self._fail(status, Failure(Exit.FAILED, text))
         self._store(self.record.ended(UpdateStatus.SUCCEEDED))
-        return OperationResult(f"{count(len(self._nodes), 'node')} updated", warnings=self.warnings)
-
-    @property
-    def warnings(self) -> tuple[str, ...]:
-        """The outages that the run has caused so far."""
-        stopped = self._unclustered.items()
-        return tuple(f"{vm} is not clustered, and was down while {host} restarted" for vm, host in stopped)
+        return OperationResult(f"{count(len(self._nodes), 'node')} updated", warnings=tuple(self.warnings))
 
     async def _update_all(self) -> None:
         if self._limits.require_all_nodes_online and (down := down_nodes(await self._observer.poll_all())):
@@ -257,11 +256,42 @@ class RollingUpdate:
             if node.name not in self.record.names(NodeUpdateStatus.WAITING):
                 continue
             _require_spare(snapshot, node.name)
+            before, began_us = snapshot, wall_clock_us()
             await self._update_node(node)
             self._require_few_failures()
             snapshot = await self._until_healthy(REJOIN_S + await boot_allowance_s(self._observer.driver))
+            if node.name in self.record.names(NodeUpdateStatus.SUCCEEDED):
+                await self._check_roles(node, before, snapshot, began_us)
             self._fail_if_vms_stay_off(snapshot, node.name)
             self._fail_down_nodes(snapshot)
+        self.warnings += snapshot.reported_problems()
+
+    async def _check_roles(self, node: NodeDefinition, before: Snapshot, after: Snapshot, began_us: int) -> None:
+        """Fail a node if a role that it had keeps failing, or has failed over and so missed the failback.
+
+        Such a role looks healthy between two failures. One that was moved elsewhere on purpose only gets a warning.
+        """
+        starts = {other: reply.last_fact + 1 for other, reply in before.replies.items() if other != node.id}
+        failures: Counter[str] = Counter()
+        for fact in await self._observer.all_facts(starts=starts):
+            if fact.kind == FactKind.RESOURCE_FAILED.name and fact.wall_us >= began_us:
+                failures[fact.about.get("group", "")] += 1
+
+        failing = []
+        for group in before.groups:
+            now = after.group(group.name)
+            if group.owner != node.id or group.state is not GroupState.ONLINE or now is None:
+                continue
+            is_away = now.owner != node.id
+            if failures[group.name] > (0 if is_away else 1):
+                failing.append(group.name)
+            elif failures[group.name]:
+                self.warnings.append(f"{group.name} failed once while {node.name} was updated, and has restarted")
+            elif is_away:
+                self.warnings.append(f"{group.name} is on {after.node_name(now.owner)}, and no longer on {node.name}")
+        if failing:
+            why = f"see `hvc why {shlex.quote(failing[0])}`"
+            self._fail_node(node.name, f"it has restarted, but {', '.join(failing)} failed after the drain; {why}")
 
     def _fail_if_vms_stay_off(self, snapshot: Snapshot, name: str) -> None:
         """Fail a node if its restart has stopped VMs without a role, and they do not start by themselves."""
@@ -362,6 +392,7 @@ class RollingUpdate:
         for group in before.groups:
             if group.owner == node.id and not group.clustered and group.state is GroupState.ONLINE:
                 self._unclustered[group.name] = node.name
+                self.warnings.append(f"{group.name} is not clustered, and was down while {node.name} restarted")
                 self._progress(f"{node.name}: {group.name} is not clustered, and stops for the restart")
         self._note(node.name, status=NodeUpdateStatus.RESTARTING)
         await injection.restart(observer, node.name)

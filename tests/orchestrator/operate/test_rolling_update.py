@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from orchestrator.driver.host_data import HostData
 from orchestrator.operate.procedures import update_runs
 from orchestrator.operate.procedures.rolling_update import UpdateLimits, can_spare, order
 from orchestrator.operate.procedures.update_runs import UpdateStatus
+from tests.support.client_lab import client_lab
 from tests.support.patch_night import allow_live_migration, assert_at_rest, incarnations, patch_lab, restarted_since
 from tests.support.snapshots import answer, snapshot, with_node
 from tests.support.timing import TIMEOUT_S
@@ -174,6 +176,28 @@ def test_move_warns_if_the_volume_keeps_the_vm_from_serving(lab: Lab) -> None:
     lab.move_csv("Volume1", to="HV3")
     lab.stall_coordinator("Volume1")
     assert "Volume1" in str(lab.move("Web", to="HV1").warning)
+
+
+@pytest.mark.system
+def test_update_fails_if_a_drained_role_keeps_crashing(tmp_path: Path) -> None:
+    broken = tmp_path / "broken"
+    script = tmp_path / "service.sh"
+    script.write_text(f"[ -e {broken} ] && exit 1\nexec sleep 400\n")
+    text = f"""
+    cluster = {{ name = "CRASH", profile = "ws2022", timing = "lab" }}
+    node = [{{ name = "HV1" }}, {{ name = "HV2" }}, {{ name = "HV3" }}]
+
+    [[group]]
+    name = "Agent"
+    lun = []
+    owner = "HV2"
+    resource = [{{ name = "Service", type = "Generic Application", properties = {{ command_line = "sh {script}" }} }}]
+    """
+    with client_lab(textwrap.dedent(text), trust=True) as lab:
+        assert update(lab, "HV2")[:2] == (Exit.OK, "Succeeded")
+        broken.touch()
+        status, result, _ = update(lab, "HV2")
+    assert (status != Exit.OK, result) == (True, "Failed")
 
 
 @pytest.mark.system
