@@ -14,7 +14,7 @@ hvc pwsh examples/powershell/Invoke-PatchNight.ps1
 param(
     # Installs the updates. It receives the name of the drained node.
     [scriptblock] $Install = { },
-    # How long a drain, a restart, a failback or a wait for the storage may take.
+    # How long a drain, a rejoin, a failback or a wait for the storage may take.
     [int] $TimeoutSeconds = 600
 )
 
@@ -96,8 +96,14 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
         Wait-Until 'the storage to work' { Test-Storage }
         $null = $node | Resume-ClusterNode -Failback Immediate
-        Wait-Until 'the failback' { Test-Settled }
-        $away = $roles | Where-Object { $_.OwnerNode -ne $node -or $_.State -ne 'Online' }
+        # A VM that has returned may leave again, to follow its volume's site, before the last one is back.
+        $returned = @{}
+        Wait-Until 'the failback' {
+            $settled = Test-Settled
+            $node | Get-ClusterGroup | Where-Object State -eq 'Online' | ForEach-Object { $returned[$_.Name] = $true }
+            $settled
+        }
+        $away = $roles | Where-Object { -not $returned[$_.Name] -or $_.State -ne 'Online' }
         if ($away) { throw "the failback of $($away.Name -join ', ') failed" }
         "$node is patched"
     }

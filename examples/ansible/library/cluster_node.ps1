@@ -3,7 +3,7 @@
 #
 #   drained   pause the node, wait until it can be restarted without an outage, and return the `roles` that it had
 #   up        resume the node, and begin the failback
-#   settled   wait until no role is moving, and check that `roles` are online on the node
+#   settled   wait until no role is moving, and check that `roles` have returned and are online
 #   aborted   resume the node without a failback, and cancel the cluster's live migrations
 #
 # A wait fails after `timeout` seconds.
@@ -83,9 +83,15 @@ switch ($module.Params.state) {
         }
     }
     'settled' {
-        Wait-Until 'the roles to move' { Test-Settled }
+        # A VM that has returned may leave again, to follow its volume's site, before the last one is back.
+        $returned = @{}
+        Wait-Until 'the roles to move' {
+            $settled = Test-Settled
+            $node | Get-ClusterGroup | Where-Object State -eq 'Online' | ForEach-Object { $returned[$_.Name] = $true }
+            $settled
+        }
         $roles = Get-ClusterGroup | Where-Object Name -in $module.Params.roles
-        $away = $roles | Where-Object { $_.OwnerNode -ne $node -or $_.State -ne 'Online' }
+        $away = $roles | Where-Object { -not $returned[$_.Name] -or $_.State -ne 'Online' }
         if ($away) { $module.FailJson("The failback of $($away.Name -join ', ') failed.") }
     }
     'aborted' {

@@ -88,11 +88,13 @@ async def _change_hosts(
 
 async def _failback(
     observer: Observer, node: NodeId, drained: Collection[str], wait_s: float | None
-) -> Snapshot | None:
-    """Wait until no group is moving to a resumed node. Return that snapshot, or None after `wait_s`.
+) -> tuple[Snapshot | None, set[str]]:
+    """Wait until no group is moving to a resumed node. Raises Failure if the cluster loses quorum.
 
-    `drained` lists the groups that a drain moved off the node. Raises Failure if the cluster loses quorum.
+    `drained` lists the groups that a drain moved off the node. Return the last snapshot, or None after `wait_s`, and
+    the groups that have run on the node. One may leave again, as for its volume's site, before the others arrive.
     """
+    arrived: set[str] = set()
     loop = asyncio.get_running_loop()
     end = math.inf if wait_s is None else loop.time() + wait_s
 
@@ -103,10 +105,16 @@ async def _failback(
     def settled(snapshot: Snapshot) -> bool:
         return snapshot.is_settled and not any(map(busy, snapshot.groups))
 
-    snapshot = await observer.until(
-        lambda now: settled(now) or loop.time() >= end, "the failback", math.inf, needs_quorum=True
-    )
-    return snapshot if settled(snapshot) else None
+    def has_ended(snapshot: Snapshot) -> bool:
+        arrived.update(row.name for row in snapshot.groups if row.owner == node and _is_online(row))
+        return settled(snapshot) or loop.time() >= end
+
+    snapshot = await observer.until(has_ended, "the failback", math.inf, needs_quorum=True)
+    return snapshot if settled(snapshot) else None, arrived
+
+
+def _is_online(row: GroupView) -> bool:
+    return row.state in (GroupState.ONLINE, GroupState.PARTIAL_ONLINE)
 
 
 @run.register
@@ -118,14 +126,15 @@ async def _resume(operation: op.Resume, caller: Caller) -> OperationResult:
     resumed = await send(observer, operation)
     if failback == "none":
         return OperationResult(resumed)
-    snapshot = await _failback(observer, found.node, drained, caller.wait_s)
+    snapshot, arrived = await _failback(observer, found.node, drained, caller.wait_s)
     if snapshot is None:
         return continuing(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
     states = {row.name: row for row in map(snapshot.group, drained) if row is not None}
-    back = [name for name, row in states.items() if row.owner == found.node and row.state.name.endswith("ONLINE")]
+    back = [name for name, row in states.items() if name in arrived and _is_online(row)]
     away = [row for name, row in states.items() if name not in back]
+    elsewhere = [row for name, row in states.items() if name not in back or row.owner != found.node]
     parts = [resumed, *([f"failed back: {', '.join(back)}"] if back else [])]
-    parts += [f"{row.name} is {row.state.name.lower()} on {snapshot.node_name(row.owner)}" for row in away]
+    parts += [f"{row.name} is {row.state.name.lower()} on {snapshot.node_name(row.owner)}" for row in elsewhere]
     if away and failback == "immediate":
         first = away[0].name
         remedy = f"see `hvc why {shlex.quote(first)}`; then `hvc move {shlex.quote(first)} --to {found.name}`"

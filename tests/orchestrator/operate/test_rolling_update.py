@@ -201,6 +201,26 @@ def test_update_fails_if_a_drained_role_keeps_crashing(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+def test_failback_succeeds_if_a_vm_follows_its_volume_before_the_last_one_is_back() -> None:
+    """App follows its volume 6 s after its return. The migration of Big takes longer."""
+    text = """
+    cluster = { name = "SITES", profile = "ws2022", timing = "lab" }
+    node = [{ name = "E1", site = "East" }, { name = "W1", site = "West" }, { name = "E2", site = "East" }]
+    lun = [{ id = 1, size = "64 MiB" }, { id = 2, size = "8 MiB" }]
+    volume = [{ name = "V1", lun = 1, site = "East" }]
+    vm = [
+      { name = "App", priority = "high", volume = "V1", owner = "E1" },
+      { name = "Big", lun = 2, owner = "W1", memory_mb = 16384, active_mb = 2500 },
+    ]
+    """
+    with client_lab(textwrap.dedent(text)) as lab:
+        lab.move("App", to="W1")
+        lab.drain("W1")
+        lab.resume("W1", failback="immediate")
+        assert lab.vm("Big").owner == "W1"
+
+
+@pytest.mark.system
 def test_update_names_a_vm_without_a_role_and_fails_if_that_stays_off(lab: Lab) -> None:
     def hvc(*arguments: str) -> None:
         subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=TIMEOUT_S, check=True)
