@@ -126,7 +126,8 @@ def running_lab(
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
     start = StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
-    return lab, replace(start, witness_doubt=_witness_doubt(cluster, lab, guest_clusters))
+    doubt = _witness_doubt(cluster, lab, guest_clusters)
+    return lab, replace(start, witness_doubt=doubt, has_unmodelled_faults=bool(lab.unknowns))
 
 
 def _witness_doubt(cluster: ClusterDefinition, lab: Lab, guest_clusters: Sequence[ClusterDefinition]) -> str:

@@ -85,12 +85,15 @@ def unknown_names(lab: Lab) -> Iterator[str]:
             yield f"`accepted_failures` has {name!r}, but the lab has no such failure; {hint}"
 
 
-def closing_lines(lab: Lab, assessment: Assessment) -> list[str]:
-    """Return the last lines of a report: how to accept the weaknesses, and which are accepted."""
+def closing_lines(lab: Lab, assessment: Assessment, *, has_faults: bool = False) -> list[str]:
+    """Return the last lines of a report: how to accept the weaknesses, and which are accepted.
+
+    Nothing is suggested for a running lab that `has_faults`, because its weaknesses may end with their repair.
+    """
     lines = []
     cases = [result.case for result in weaknesses(assessment)]
     names = [name_of(lab, case) for case in cases if case.second is None and not is_accepted(lab, case)]
-    if names:
+    if names and not has_faults:
         shown = json.dumps(names[:MAX_SUGGESTED], ensure_ascii=False)
         more = f" (and {len(names) - MAX_SUGGESTED:,} more)" * (len(names) > MAX_SUGGESTED)
         lines.append(f"To accept these weaknesses, add them to `accepted_failures` in [cluster]: {shown}{more}")

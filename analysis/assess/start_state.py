@@ -21,6 +21,7 @@ class StartState:
             break a soft affinity rule, and a new rule moves no group.
         given_up: The groups that have failed, and that the cluster does not restart. `requests` keep them offline.
         witness_doubt: Why the real witness may have no vote to give, for a reason outside this cluster, or "".
+        has_unmodelled_faults: Whether something hangs or is stalled, which `faults` cannot reproduce.
     """
 
     requests: tuple[Action, ...]
@@ -31,11 +32,12 @@ class StartState:
     running: frozenset[str] = frozenset()
     given_up: tuple[str, ...] = ()
     witness_doubt: str = ""
+    has_unmodelled_faults: bool = False
 
     @property
     def degraded(self) -> bool:
-        """True if anything is down, offline or disconnected."""
-        return bool(self.requests or self.faults)
+        """True if anything is down, offline, disconnected, hung or stalled."""
+        return bool(self.requests or self.faults or self.has_unmodelled_faults)
 
 
 def given_up_groups(start: StartState | None) -> tuple[VmResult, ...]:

@@ -14,7 +14,7 @@ hvc pwsh examples/powershell/Invoke-PatchNight.ps1
 param(
     # Installs the updates. It receives the name of the drained node.
     [scriptblock] $Install = { },
-    # How long a drain, a rejoin, a failback or a wait for the storage may take.
+    # How long a drain, a restart, a rejoin, a failback or a wait for the storage may take.
     [int] $TimeoutSeconds = 600
 )
 
@@ -63,6 +63,20 @@ function Test-QuorumWithout($Node) {
 
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
+# A failback leaves out a role that has moved since the drain, as one does to follow its volume's site.
+function Move-RoleBack($Role, $Node) {
+    if ($Role.OwnerNode -eq $Node) { return }
+    $deadline = (Get-Date).AddSeconds($TimeoutSeconds)
+    $move = @{ Node = $Node.Name; Wait = $TimeoutSeconds; ErrorAction = 'Stop' }
+    if ($Role.GroupType -eq 'VirtualMachine') {
+        $null = $Role | Move-ClusterVirtualMachineRole -MigrationType Live @move
+    }
+    else {
+        $null = $Role | Move-ClusterGroup @move
+    }
+    if ((Get-Date) -ge $deadline) { throw "timed out waiting for $Role to return" }
+}
+
 function Stop-Maintenance($Node) {
     # Resume first, or the drain would continue with the next VM.
     if ($Node.State -eq 'Paused') { $null = $Node | Resume-ClusterNode }
@@ -92,7 +106,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         Assert-OthersUp $node
         Wait-Until 'the storage to work' { Test-Storage }
         if (-not (Test-QuorumWithout $node)) { throw 'a restart would endanger quorum' }
-        Restart-Computer -ComputerName $node.Name -Force -Wait
+        Restart-Computer -ComputerName $node.Name -Force -Wait -Timeout $TimeoutSeconds
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
         Wait-Until 'the storage to work' { Test-Storage }
         $null = $node | Resume-ClusterNode -Failback Immediate
@@ -103,8 +117,10 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
             $node | Get-ClusterGroup | Where-Object State -eq 'Online' | ForEach-Object { $returned[$_.Name] = $true }
             $settled
         }
-        $away = $roles | Where-Object { -not $returned[$_.Name] -or $_.State -ne 'Online' }
-        if ($away) { throw "the failback of $($away.Name -join ', ') failed" }
+        foreach ($role in $roles | Where-Object { -not $returned[$_.Name] }) { Move-RoleBack $role $node }
+        Wait-Until 'the roles to settle' { Test-Settled }
+        $down = $roles | Where-Object State -ne 'Online'
+        if ($down) { throw "$($down.Name -join ', ') is not online after the failback" }
         "$node is patched"
     }
     catch {

@@ -59,7 +59,8 @@ class Resume(Operation):
     name: NodeName
     failback: Annotated[
         FailbackType,
-        "Whether drained VMs stay where they are, return immediately, or follow their failback policy.",
+        "Whether drained VMs stay where they are, return immediately, or follow their failback policy. A VM that has "
+        "moved again since the drain stays.",
     ] = "none"
 
     SPEC = Spec("node", "resume", {"name": "HyperV-2", "failback": "immediate"}, lasts=True)

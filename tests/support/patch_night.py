@@ -24,6 +24,15 @@ timing = "lab"
 AutoBalancerMode = 0
 """
 
+FOLLOWS_ITS_VOLUME = """
+cluster = { name = "SITES", profile = "ws2022", timing = "lab" }
+node = [{ name = "E1", site = "East" }, { name = "E2", site = "East" }, { name = "W1", site = "West" }]
+lun = [{ id = 1, size = "1 GiB" }]
+volume = [{ name = "V1", lun = 1, site = "East" }]
+vm = [{ name = "App", volume = "V1", size = "16 MiB", memory_mb = 128, owner = "E1", preferred = ["W1"] }]
+"""
+"""A drain of E1 sends App to W1, from where it follows its volume to E2."""
+
 
 def patch_lab(nodes: int = 3, properties: str = "") -> AbstractContextManager[Lab]:
     """Run a lab without a witness, in which HV1 has the VM Web, and HV2 has Mail and SQL."""

@@ -2641,7 +2641,8 @@ class Calls(ABC):
 
         Args:
             name: A node's name (case-insensitive) or id.
-            failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
+            failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy. A
+                VM that has moved again since the drain stays.
             wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
                 returns once it has started. Default: wait until it ends.
 

@@ -3,7 +3,7 @@
 #
 #   drained   pause the node, wait until it can be restarted without an outage, and return the `roles` that it had
 #   up        resume the node, and begin the failback
-#   settled   wait until no role is moving, and check that `roles` have returned and are online
+#   settled   wait until no role is moving, move back the `roles` that have not returned, and check that all are online
 #   aborted   resume the node without a failback, and cancel the cluster's live migrations
 #
 # A wait fails after `timeout` seconds.
@@ -57,6 +57,20 @@ function Test-QuorumWithout($Node) {
 
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
+# A failback leaves out a role that has moved since the drain, as one does to follow its volume's site.
+function Move-RoleBack($Role, $Node) {
+    if ($Role.OwnerNode -eq $Node) { return }
+    $deadline = (Get-Date).AddSeconds($module.Params.timeout)
+    $move = @{ Node = $Node.Name; Wait = $module.Params.timeout; ErrorAction = 'Stop' }
+    if ($Role.GroupType -eq 'VirtualMachine') {
+        $null = $Role | Move-ClusterVirtualMachineRole -MigrationType Live @move
+    }
+    else {
+        $null = $Role | Move-ClusterGroup @move
+    }
+    if ((Get-Date) -ge $deadline) { $module.FailJson("Timed out waiting for $Role to return.") }
+}
+
 switch ($module.Params.state) {
     'drained' {
         Wait-Until 'the storage to work' { Test-Storage }
@@ -91,8 +105,13 @@ switch ($module.Params.state) {
             $settled
         }
         $roles = Get-ClusterGroup | Where-Object Name -in $module.Params.roles
-        $away = $roles | Where-Object { -not $returned[$_.Name] -or $_.State -ne 'Online' }
-        if ($away) { $module.FailJson("The failback of $($away.Name -join ', ') failed.") }
+        foreach ($role in $roles | Where-Object { -not $returned[$_.Name] }) {
+            Move-RoleBack $role $node
+            $module.Result.changed = $true
+        }
+        Wait-Until 'the roles to settle' { Test-Settled }
+        $down = $roles | Where-Object State -ne 'Online'
+        if ($down) { $module.FailJson("$($down.Name -join ', ') is not online after the failback.") }
     }
     'aborted' {
         # Resume first, or the drain would continue with the next VM.

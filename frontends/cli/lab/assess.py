@@ -155,7 +155,7 @@ def assess(
             advice_text.format_advice(advice, width) if advice else "",
             table.format_availability(yearly, width) if yearly else "",
             table.format_assumptions(assessment, width),
-            "\n".join(acceptance.closing_lines(lab, assessment)),
+            "\n".join(acceptance.closing_lines(lab, assessment, has_faults=start is not None and start.degraded)),
         )
         click.echo("\n\n".join(filter(None, parts)))
     if html is not None:
@@ -184,7 +184,7 @@ def _advise(lab: Lab, assessment: Assessment, start: StartState | None, depth: i
     from analysis.assess.advice import advise
 
     if start is not None and start.degraded:
-        progress("hvc: no advice, because parts of the lab are down or offline; repair them, or assess the lab file")
+        progress("hvc: no advice, because parts of the lab do not work; repair them, or assess the lab file")
         return None
     with _progress("verifying advice: ") as report:
         simulate = partial(engine.assess, depth=depth, progress=report)

@@ -40,7 +40,7 @@ _ROW: Final = """
 _OWN_ORDER: Final = "<p class='dim'>Replay uses this lab's own order of placement, which may not go wrong.</p>"
 _NOT_STARTED: Final = "The assessment appears here when the lab's owner opens this page."
 _NO_ADVICE: Final = (
-    "There is no advice or headroom, because parts of the cluster are down or offline. Repair them and assess again, "
+    "There is no advice or headroom, because parts of the cluster do not work. Repair them and assess again, "
     "or run `hvc assess` on the lab file."
 )
 

@@ -320,8 +320,15 @@ class RollingUpdate:
                 lambda now: not _problems(now), "a healthy cluster", deadline_s, clients=True, obstacles=_obstacles
             )
         except Failure as error:
-            problems = _problems(await self._observer.snapshot(retry=True))
+            snapshot = await self._observer.snapshot(retry=True)
+            problems = _problems(snapshot)
             text = f"the cluster is not healthy: {health.summarize(problems, 3) or error.text}"
+            witness = snapshot.definition.file_witness
+            if witness is not None and health.NO_WITNESS_VOTE.text in problems:
+                # The cluster retries a failed witness only after WitnessRestartInterval.
+                name = shlex.quote(witness.resource_name)
+                remedy = f"repair the witness, then run `hvc online {name} --kind resource`"
+                raise Failure(Exit.REFUSED, text, remedy) from None
             raise Failure(Exit.REFUSED, text) from None
 
     async def _update_node(self, node: NodeDefinition) -> None:

@@ -2595,8 +2595,8 @@ class Resume(_message.Message):
     name: _builtins.str
     """A node's name (case-insensitive) or id."""
     failback: _builtins.str
-    """Whether drained VMs stay where they are, return immediately, or follow their failback policy. One of: none,
-    immediate, policy.
+    """Whether drained VMs stay where they are, return immediately, or follow their failback policy. A VM that has moved
+    again since the drain stays. One of: none, immediate, policy.
     """
     def __init__(
         self,

@@ -10,7 +10,15 @@ from hvcluster_client.process import find_hvc
 from tests.clients.powershell.sandbox import sandboxed
 from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.repo.tree import ROOT
-from tests.support.patch_night import allow_live_migration, assert_at_rest, incarnations, patch_lab, restarted_since
+from tests.support.client_lab import client_lab
+from tests.support.patch_night import (
+    FOLLOWS_ITS_VOLUME,
+    allow_live_migration,
+    assert_at_rest,
+    incarnations,
+    patch_lab,
+    restarted_since,
+)
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
@@ -59,15 +67,38 @@ def test_example_stops_safely_if_the_failback_from_the_second_host_hangs(lab: La
 
 
 @pytest.mark.needs("docker")
-def test_example_fails_if_a_failback_is_cancelled(lab: Lab) -> None:
+def test_example_fails_if_a_vm_cannot_return(lab: Lab) -> None:
+    """The VM moves once more after the drain, so only the script tries to move it back."""
+    restrict = "Get-ClusterResource 'Virtual Machine Web' | Set-ClusterOwnerNode -Owners HV2, HV3"
+    install = f"{{ {restrict}; $null = Move-ClusterVirtualMachineRole Web }}"
+    with sandboxed(lab, "HV3", "-Command", f"{SCRIPT} -Install {install}") as process:
+        output, _ = process.communicate(timeout=120)
+    assert (process.returncode, output.startswith("HV1 is drained\nStopped at HV1: ")) == (1, True), output
+    assert "possible owner" in output
+    assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
+def test_example_fails_if_a_failback_is_cancelled_and_its_own_move_hangs(lab: Lab) -> None:
     lab.set_group("Web", settings={"possible": ["HV1", "HV2"]})
     lab.hang_migrations("HV2")
-    with sandboxed(lab, "HV3", "-Command", SCRIPT) as process:
+    with sandboxed(lab, "HV3", "-Command", f"{SCRIPT} -TimeoutSeconds 15") as process:
         lab.wait_until(lambda _: lab.vm("Web").moving_to == "HV1", "the failback of Web", timeout=120)
         lab.cancel_move("Web")
-        output = "HV1 is drained\nStopped at HV1: the failback of Web failed\n"
+        output = "HV1 is drained\nStopped at HV1: timed out waiting for Web to return\n"
         assert (process.communicate(timeout=120), process.returncode) == ((output, ""), 1)
     assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
+def test_example_moves_back_a_vm_that_has_followed_its_volume_since_the_drain() -> None:
+    in_east = "(Get-ClusterGroup App).OwnerNode.Name -like 'E*'"
+    install = f"{{ Wait-HvcCondition {{ {in_east} }} -TimeoutSeconds 100 }}"
+    with client_lab(FOLLOWS_ITS_VOLUME) as lab:
+        with sandboxed(lab, "W1", "-Command", f"{SCRIPT} -Install {install}") as process:
+            output = "E1 is drained\nE1 is patched\nE2 is drained\nE2 is patched\n"
+            assert (process.communicate(timeout=240), process.returncode) == ((output, ""), 0)
+        assert lab.vm("App").owner == "E1"
 
 
 @pytest.mark.needs("docker")

@@ -331,6 +331,16 @@ def test_example_play_stops_safely_if_a_migration_from_the_second_node_fails_or_
         lab.run("wait", "Web")
 
 
+def test_example_module_moves_back_a_role_that_the_failback_has_left_out(tmp_path: Path) -> None:
+    with running(Hvc(tmp_path)) as lab:
+        lab.run("move", "Web", "--to", "HV-2")
+        module = ("-M", str(EXAMPLES / "ansible" / "library"), "-m", "cluster_node", "-a", "state=settled roles=Web")
+        done = ansible(lab.hvc, "ansible", lab.run("get", "inventory"), "HV-1", *module)
+        assert done.returncode == 0, done.stdout + done.stderr
+        [web] = json.loads(lab.run("get", "vm", "--json"))
+        assert (web["owner"], web["moving_to"]) == ("HV-1", None)
+
+
 def test_https_lab_keeps_its_password_and_ports_and_leaves_no_process(tmp_path: Path) -> None:
     """The lab runs with HTTP first. The clients verify the certificate."""
     hvc = Hvc(tmp_path)

@@ -375,11 +375,12 @@ def test_migration_that_outlasts_its_request_has_not_failed(tmp_path: Path, kind
 
 
 def test_ctrl_c_waits_for_a_vm_that_a_drain_is_saving(tmp_path: Path) -> None:
+    """The drain and the failback take 33 s each. The limit allows for the failback, but not for both."""
     hvc = Hvc(tmp_path)
     vm = 'owner = "H1", memory_mb = 16384, priority = "low"'
     text = design_text(["", ""], [vm], 'timing = "lab"', DISK, "[san]\npaths = 2", profile="ws2012")
     (tmp_path / "lab.toml").write_text(patient(text))
-    command = [str(PROGRAM), "chaos", "--kind=drain", "--target=H1", "--max-recovery=10"]
+    command = [str(PROGRAM), "chaos", "--kind=drain", "--target=H1", "--max-recovery=55"]
     try:
         assert hvc("up").returncode == Exit.OK
         with subprocess.Popen(command, cwd=tmp_path, env=hvc.environment, stderr=subprocess.PIPE, text=True) as process:

@@ -1,6 +1,7 @@
 """Tests for the order, the limits and the record of a rolling update, and for its failures on real processes."""
 
 import json
+import shlex
 import subprocess
 import textwrap
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hvcluster_client import Lab, LabError, RefusedError
+from hvcluster_client import Lab, LabError, RefusedError, lab_file
 from hvcluster_client.process import find_hvc
 from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
@@ -168,6 +169,30 @@ def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_
     assert status_of("drain", "HV1", "--wait", "1s") == Exit.TIMEOUT
     assert status_of("resume", "HV1") == Exit.OK
     assert status_of("drain", "HV1", "--wait", "0") == Exit.OK
+
+
+@pytest.mark.system
+def test_assess_does_not_suggest_accepting_the_effects_of_a_stalled_coordinator(lab: Lab) -> None:
+    lab.stall_coordinator("Volume1")
+    words = [find_hvc(), "assess", "--state", str(lab.state_dir)]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=240, check=False)
+    assert "hvc break coordinator Volume1 --off" in " ".join(done.stdout.split())
+    assert "accepted_failures" not in done.stdout
+
+
+@pytest.mark.system
+def test_update_that_is_refused_for_a_failed_witness_gives_a_remedy_that_works() -> None:
+    text = lab_file.render(nodes=2, vms=0, witness="file-share", profile="ws2016")
+    text += "[properties]\narbitration_delay_ms = 30000\n"  # load must not fail the witness
+    with client_lab(text) as lab:
+        lab.kill("witness")
+        lab.wait_until(lambda _: lab.facts(kind=["WITNESS_OFFLINE"]), "the witness to fail")
+        lab.start("witness")
+        with pytest.raises(RefusedError) as caught:
+            lab.update()
+        _, *arguments = shlex.split(caught.value.remedy.split("`")[1])
+        subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=240, check=True)
+        assert update(lab)[:2] == (Exit.OK, "Succeeded")
 
 
 @pytest.mark.system
