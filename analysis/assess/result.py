@@ -171,7 +171,7 @@ class VmFate(StrEnum):
     STALLED = "stalled"
     """The VM stayed where it was, but its I/O paused."""
     STRANDED = "stranded"
-    """The VM still runs on a drained host, because no other host can take it."""
+    """The VM still runs on a drained host, because no other host can take it, or depends on one for its volume."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,12 +8,13 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import US_PER_S, Instant, NodeId
+from model.cluster.vocabulary import US_PER_S, DrainStatus, Instant, NodeId
 from model.history.facts import Fact
 from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, HideLun
 from model.values import replace
+from node.core.placement.coordinators import used_elsewhere
 from sim.faults.injector import NotElected
 from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import TwoClusters, simulated_lab
@@ -22,7 +23,7 @@ from .cluster_probe import ClusterProbe
 from .conditions import FaultStage, drained_by, make_leader, move_to_owners, take_vote
 from .downtime import Interruptions
 from .leader import interrupted_drains
-from .result import CaseOutcome, Condition, VmFate, VmResult
+from .result import CaseOutcome, Condition, DownReason, VmFate, VmResult, WhyDown
 from .settling import FastPace, Pace
 from .start_state import StartState
 
@@ -201,6 +202,7 @@ class Trial:
         serving = probe.serving()
         sources = history.sources
         reasons = probe.explain([name for name in sources if name not in serving or serving[name].name in drained])
+        reasons = _behind_drained_coordinators(probe) | reasons
         for name, group in probe.groups.items():
             if name not in sources:
                 continue
@@ -214,3 +216,21 @@ class Trial:
                 yield VmResult(name, VmFate.STRANDED, source, host, downtime, *reasons[name])
             elif fate is not None:
                 yield VmResult(name, fate, source, host, downtime)
+
+
+def _behind_drained_coordinators(probe: ClusterProbe) -> dict[str, WhyDown]:
+    """Return the groups whose volume cannot leave another host, so that the drain of that host does not complete."""
+    leader = probe.leader()
+    if leader is None:
+        return {}
+    database = leader.core.replica.database
+    found = {}
+    for member in database.members.values():
+        if member.drain not in (DrainStatus.IN_PROGRESS, DrainStatus.FAILED):
+            continue
+        for volume in used_elsewhere(database, member.id):
+            why = WhyDown(DownReason.STORAGE, f"its volume, {volume.name}, cannot leave {member.name}")
+            for group in database.groups.values():
+                if group.runs and any(disk.lun == volume.lun for disk in group.definition.disks):
+                    found[group.name] = why
+    return found

@@ -105,6 +105,10 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         & $Install $node.Name
         Assert-OthersUp $node
         Wait-Until 'the storage to work' { Test-Storage }
+        # A volume returns to a paused node if no other node reaches its disk.
+        Wait-Until 'the volumes to leave' {
+            -not (Get-ClusterSharedVolume | Where-Object { $_.State -eq 'Online' -and $_.OwnerNode -eq $node })
+        }
         if (-not (Test-QuorumWithout $node)) { throw 'a restart would endanger quorum' }
         Restart-Computer -ComputerName $node.Name -Force -Wait -Timeout $TimeoutSeconds
         Wait-Until "$node to join" { $node.State -eq 'Paused' }

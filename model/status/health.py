@@ -100,14 +100,14 @@ def verdict(lab: LabState) -> Health:
     return Health.DEGRADED if reported_problems(lab) else Health.HEALTHY
 
 
-def reported_problems(lab: LabState) -> list[HealthProblem]:
+def reported_problems(lab: LabState, *, with_paused_guests: bool = True) -> list[HealthProblem]:
     """Return the `problems`, the paused guests, the cut links and the groups that a failure has left offline.
 
     Those serve no client, or would fail the next move, so the lab is not healthy. But no wait would end that.
     """
     found = problems(lab)
     for group in lab.cluster.groups:
-        if group.desired_online and group.paused:
+        if group.desired_online and group.paused and with_paused_guests:
             found.append(_lasts(group.name, "paused", f"resume it with `hvc power {shlex.quote(group.name)} resume`"))
         elif group.left_offline:
             name = shlex.quote(group.name)

@@ -215,9 +215,13 @@ async def until_healthy(levels: Sequence[ClusterUnderTest]) -> list[Snapshot]:
 
 
 def require_no_lasting_problem(snapshots: Sequence[Snapshot]) -> None:
-    """Raise Failure (REFUSED) if a lab has a problem that no wait ends, so that no run could call it recovered."""
+    """Raise Failure (REFUSED) if a lab has a problem that no wait ends, so that no run could call it recovered.
+
+    A guest that an operator has paused is no such problem, because a run leaves it alone.
+    """
     for snapshot in snapshots:
-        if problems := snapshot.reported_problems():
+        lasting = health.reported_problems(snapshot.lab_state(), with_paused_guests=False)
+        if problems := [problem.text for problem in lasting]:
             text = f"{snapshot.definition.name} is not healthy, so no fault was injected: {health.summarize(problems)}"
             raise Failure(Exit.REFUSED, text)
 

@@ -52,7 +52,7 @@ from node.core.membership.node_status import NodeStatusTracker
 from node.core.migration.handover import admitted, lost, requeued
 from node.core.placement.arrangement import Arrangement
 from node.core.placement.balancer import Balancer
-from node.core.placement.coordinators import describe_stall
+from node.core.placement.coordinators import describe_no_successor, describe_stall, used_elsewhere
 from node.core.placement.joint_moves import as_one, common_takers
 from node.core.placement.placement import (
     OUT_OF_MEMORY,
@@ -250,10 +250,15 @@ class GroupPlanner:
         return commands
 
     def _end_of_drain(self, now: Instant, database: Database, member: Member, planned: list[Command]) -> list[Command]:
-        """Apply `end_of_drain`. A drain also waits for its stalled volumes, and fails after PendingTimeout."""
+        """Apply `end_of_drain`. A drain also waits for volumes that cannot move, and fails after PendingTimeout."""
         commands = end_of_drain(database, member, planned, self._plan)
-        stalled = database.stalled_volumes(member.id)
-        if not stalled or not any(isinstance(command, EndDrain) for command in commands):
+        if not any(isinstance(command, EndDrain) for command in commands):
+            return commands
+        if stalled := database.stalled_volumes(member.id):
+            reason = describe_stall(member.name, stalled)
+        elif self._is_only_way_to_array(database, member) and (needed := used_elsewhere(database, member.id)):
+            reason = describe_no_successor(needed)
+        else:
             return commands
         evacuation = self._failed_migrations.evacuation_of(member.id)
         assert evacuation is not None, "the node is being drained"
@@ -261,7 +266,11 @@ class GroupPlanner:
         if now < until:
             self.waits.until(until)
             return []
-        return [EndDrain(member.id, DrainStatus.FAILED, describe_stall(member.name, stalled))]
+        return [EndDrain(member.id, DrainStatus.FAILED, reason)]
+
+    def _is_only_way_to_array(self, database: Database, member: Member) -> bool:
+        up = [other.id for other in database.members.values() if other.up]
+        return [node for node in up if self._node_status.storage_of(node)[0]] == [member.id]
 
     def _left_off(self, now: Instant, database: Database, member: Member) -> list[Group]:
         """Return the groups of a node that is down which an operator has left offline, and which may change owner.

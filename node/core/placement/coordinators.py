@@ -9,7 +9,7 @@ Source: Microsoft Learn, "Use Cluster Shared Volumes in a failover cluster".
 
 from collections.abc import Collection, Container, Iterable, Sequence
 
-from model.cluster.vocabulary import NO_NODE, NodeId
+from model.cluster.vocabulary import NO_NODE, LunId, NodeId
 from model.formats.wording import listed
 from node.core.database.database import Database, Volume
 from node.core.interface.commands import AssignVolume
@@ -53,6 +53,20 @@ def coordinators(
 def describe_stall(coordinator: str, volumes: Sequence[Volume]) -> str:
     """Return why some volumes cannot leave their stalled coordinator."""
     return f"{listed([volume.name for volume in volumes])} could not move: the coordinator, {coordinator}, is stalled"
+
+
+def used_elsewhere(database: Database, coordinator: NodeId) -> list[Volume]:
+    """Return the volumes of a coordinator on which the groups of other nodes run."""
+    luns: set[LunId] = set()
+    for group in database.groups.values():
+        if group.runs and group.owner != coordinator:
+            luns.update(disk.lun for disk in group.definition.disks)
+    return [volume for volume in database.volumes.values() if volume.coordinator == coordinator and volume.lun in luns]
+
+
+def describe_no_successor(volumes: Sequence[Volume]) -> str:
+    """Return why some volumes cannot leave the only node that reaches the array."""
+    return f"{listed([volume.name for volume in volumes])} could not move: no other node has a path to the array"
 
 
 def in_preferred_site(database: Database, volume: Volume, able: Collection[NodeId]) -> Collection[NodeId]:

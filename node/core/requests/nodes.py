@@ -32,7 +32,7 @@ from node.core.interface.commands import (
 )
 from node.core.interface.requests import DrainEnds, NodeLeaves, Outcome
 from node.core.placement.arrangement import why_groups_stay
-from node.core.placement.coordinators import describe_stall
+from node.core.placement.coordinators import describe_no_successor, describe_stall, used_elsewhere
 from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
@@ -177,6 +177,9 @@ def _drain_result(wait: DrainEnds, cluster: Cluster) -> Outcome | None:
         case DrainStatus.FAILED if stalled := cluster.database.stalled_volumes(member.id):
             text = f"{describe_stall(member.name, stalled)}; {left_paused(member.name)}"
             return failed(text, "drain-failed", remedy=stall_remedy(stalled[0].name, member.name))
+        case DrainStatus.FAILED if not left and (needed := used_elsewhere(cluster.database, member.id)):
+            text = f"{describe_no_successor(needed)}; {left_paused(member.name)}"
+            return failed(text, "drain-failed", remedy="restore the other nodes' paths, and drain again")
         case DrainStatus.FAILED:
             why = why_groups_stay(member.id, cluster.candidates(), cluster.database.groups)
             text = f"{left} could not move{why and f': {why}'}; {left_paused(member.name)}"

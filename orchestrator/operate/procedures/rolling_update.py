@@ -29,6 +29,7 @@ from model.cluster.votes import Configuration, Voter
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.history.facts import FactKind
+from model.links.names import describe_cut_links
 from model.operations.cluster import require_cluster
 from model.operations.nodes import left_paused
 from model.status import health
@@ -195,10 +196,20 @@ def _require_no_other_maintenance(snapshot: Snapshot, name: str) -> None:
         raise _UpdateStopped(Exit.REFUSED, text, "wait until that maintenance ends, then run the update again")
 
 
+def _cut_links(snapshot: Snapshot) -> str:
+    """Describe the cut links of the nodes that are up, or return "". A drain could move VMs behind one."""
+    down = down_nodes(snapshot)
+    rules = [rule for rule in snapshot.link_faults if snapshot.node_name(rule.node) not in down]
+    links = describe_cut_links(snapshot.definition, rules)
+    return links and f"the link from {links} is cut (end that with `hvc heal --all`)"
+
+
 def _problems(snapshot: Snapshot) -> list[str]:
     """Return why the cluster is not healthy, apart from its nodes that are down."""
     down = down_nodes(snapshot)
     found = [problem.text for problem in health.problems(snapshot.lab_state()) if problem.subject not in down]
+    if cut := _cut_links(snapshot):
+        found.append(cut)
     if not found and not snapshot.are_votes_settled:
         return ["the votes are changing"]
     return found
@@ -393,6 +404,8 @@ class RollingUpdate:
             raise Failure(Exit.FAILED, f"{node.name} is down")
         if drained.drain is not DrainStatus.COMPLETED:
             raise Failure(Exit.FAILED, f"{node.name} is no longer drained")
+        if cut := _cut_links(before):
+            raise Failure(Exit.FAILED, f"{node.name} was not restarted, because {cut}")
         _require_no_other_maintenance(before, node.name)
         _require_spare(before, node.name)
 

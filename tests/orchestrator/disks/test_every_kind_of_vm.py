@@ -153,8 +153,10 @@ def full_volume(lab: DiskLab) -> None:
     lab.ok("volume", "fill", "Volume1")
     until(lambda: lab.rows("vm", "X")[0]["vm_state"] == "PAUSED_CRITICAL")
     lab.ok("remove", "checkpoint", "X")
-    until(lambda: lab.rows("vm", "X")[0]["vm_state"] == "RUNNING")
+    assert lab.rows("vhd", "X")[0]["layers"] == 2, "a merge needs free space"
     lab.ok("volume", "clean", "Volume1")
+    until(lambda: lab.rows("vm", "X")[0]["vm_state"] == "RUNNING")
+    until(lambda: lab.rows("vhd", "X")[0]["layers"] == 1)
     assert written(lab.contents())
 
 

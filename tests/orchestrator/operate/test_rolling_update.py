@@ -23,6 +23,7 @@ from tests.support.client_lab import client_lab
 from tests.support.patch_night import allow_live_migration, assert_at_rest, incarnations, patch_lab, restarted_since
 from tests.support.snapshots import answer, snapshot, with_node
 from tests.support.timing import TIMEOUT_S
+from tests.support.waiting import until
 
 
 def test_update_order_skips_evicted_nodes_and_ends_with_the_leader() -> None:
@@ -193,6 +194,33 @@ def test_update_that_is_refused_for_a_failed_witness_gives_a_remedy_that_works()
         _, *arguments = shlex.split(caught.value.remedy.split("`")[1])
         subprocess.run([find_hvc(), *arguments, "--state", str(lab.state_dir)], timeout=240, check=True)
         assert update(lab)[:2] == (Exit.OK, "Succeeded")
+
+
+@pytest.mark.system
+def test_update_is_refused_while_no_client_reaches_a_host_that_has_no_vm(lab: Lab) -> None:
+    before = incarnations(lab)
+    lab.cut("HV3", links=["network"])
+    assert update(lab, "HV1") == (Exit.REFUSED, "Failed", [("HV1", "Canceled", 0)])
+    assert restarted_since(lab, before) == set()
+    assert_at_rest(lab)
+
+
+@pytest.mark.system
+def test_drain_of_the_only_host_with_a_path_fails_as_assess_predicts(lab: Lab) -> None:
+    """HV3 has no VM, but the VMs of the other hosts reach their volume through it."""
+
+    def hvc(*arguments: str) -> subprocess.CompletedProcess[str]:
+        words = [find_hvc(), *arguments, "--state", str(lab.state_dir)]
+        return subprocess.run(words, capture_output=True, text=True, timeout=240, check=False)
+
+    lab.move_csv("Volume1", to="HV3")
+    for host in ("HV1", "HV2"):
+        lab.cut(host, links=["array"])
+    until(lambda: hvc("status").stdout.count("has no path to the array") >= 2)
+    [predicted] = json.loads(hvc("assess", "--only", "drain:HV3", "--json").stdout)["failures"]
+    assert predicted["verdict"] == "fails"
+    drain = hvc("drain", "HV3")
+    assert (drain.returncode, "Volume1 could not move" in drain.stderr) == (Exit.REFUSED, True), drain.stderr
 
 
 @pytest.mark.system
