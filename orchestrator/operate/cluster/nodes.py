@@ -131,7 +131,10 @@ async def _resume(operation: op.Resume, caller: Caller) -> OperationResult:
         return continuing(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
     states = {row.name: row for row in map(snapshot.group, drained) if row is not None}
     back = [name for name, row in states.items() if name in arrived and _is_online(row)]
-    away = [row for name, row in states.items() if name not in back]
+    # A group that waits, as for its group set, is moved without being started.
+    waited = {row.name for row in rows if row.state is GroupState.OFFLINE}
+    waiting_here = {row.name for row in states.values() if row.owner == found.node and row.state is GroupState.OFFLINE}
+    away = [row for name, row in states.items() if name not in back and name not in waited & waiting_here]
     elsewhere = [row for name, row in states.items() if name not in back or row.owner != found.node]
     parts = [resumed, *([f"failed back: {', '.join(back)}"] if back else [])]
     parts += [f"{row.name} is {row.state.name.lower()} on {snapshot.node_name(row.owner)}" for row in elsewhere]

@@ -224,6 +224,22 @@ def test_drain_of_the_only_host_with_a_path_fails_as_assess_predicts(lab: Lab) -
 
 
 @pytest.mark.system
+def test_failback_succeeds_if_a_vm_still_waits_for_its_group_set(lab: Lab) -> None:
+    def hvc(*arguments: str) -> str:
+        words = [find_hvc(), *arguments, "--state", str(lab.state_dir)]
+        return subprocess.run(words, stdout=subprocess.PIPE, text=True, timeout=240, check=True).stdout
+
+    hvc("set", "groupset", "database", "--add", "SQL")
+    hvc("set", "groupset", "front", "--add", "Web", "--after", "database")
+    lab.offline("SQL")
+    lab.offline("Web")
+    hvc("online", "Web", "--wait", "0")
+    lab.drain("HV1")
+    assert lab.vm("Web").owner != "HV1"
+    assert "Web is offline on HV1" in hvc("resume", "HV1", "--failback", "immediate")
+
+
+@pytest.mark.system
 def test_move_warns_if_the_volume_keeps_the_vm_from_serving(lab: Lab) -> None:
     assert not lab.move("Web", to="HV2").warning
     lab.move_csv("Volume1", to="HV3")
