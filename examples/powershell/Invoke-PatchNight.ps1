@@ -3,9 +3,9 @@
 Drains, patches, restarts and resumes each of the other nodes of this cluster, one at a time.
 
 .DESCRIPTION
-The script restarts a node only once no VM runs on it, and only while all other nodes are up, the storage works,
-and the cluster can spare the node's vote. If a step fails or takes too long, it resumes the node that it was working
-on, cancels the live migrations, and exits with status 1.
+The script restarts a node only once no VM runs on it, and only while all other nodes are up, the storage and the
+network work, and the cluster can spare the node's vote. If a step fails or takes too long, it resumes the node that it
+was working on, cancels the live migrations, and exits with status 1.
 
 .EXAMPLE
 hvc pwsh examples/powershell/Invoke-PatchNight.ps1
@@ -14,7 +14,7 @@ hvc pwsh examples/powershell/Invoke-PatchNight.ps1
 param(
     # Installs the updates. It receives the name of the drained node.
     [scriptblock] $Install = { },
-    # How long a drain, a restart, a rejoin, a failback or a wait for the storage may take.
+    # How long a drain, a restart, a rejoin, a failback or a wait for the storage or the network may take.
     [int] $TimeoutSeconds = 600
 )
 
@@ -43,6 +43,17 @@ function Test-Storage {
     $states = Get-ClusterSharedVolume | Where-Object State -ne 'Offline' | Get-ClusterSharedVolumeState
     $blocked = $states | Where-Object { $_.Node -in $members -and $_.StateInfo -in 'Paused', 'Unavailable' }
     -not $blocked -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
+}
+
+# A drain can move a VM to a node that its clients cannot reach. Disable the adapters that have no cable.
+function Test-Network {
+    $members = (Get-ClusterNode | Where-Object State -in 'Up', 'Paused').Name
+    -not (Get-NetAdapter -CimSession $members | Where-Object Status -eq 'Disconnected')
+}
+
+function Wait-StorageAndNetwork {
+    Wait-Until 'the storage to work' { Test-Storage }
+    Wait-Until 'the network adapters to connect' { Test-Network }
 }
 
 # Dynamic quorum can make up for one node that leaves in order. Otherwise the remaining votes must be a majority.
@@ -92,7 +103,7 @@ function Stop-Maintenance($Node) {
 foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
     try {
         Assert-OthersUp $node
-        Wait-Until 'the storage to work' { Test-Storage }
+        Wait-StorageAndNetwork
         $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
         # -Wait has no time limit, and a migration can hang.
         $null = $node | Suspend-ClusterNode -Drain
@@ -104,7 +115,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         "$node is drained"
         & $Install $node.Name
         Assert-OthersUp $node
-        Wait-Until 'the storage to work' { Test-Storage }
+        Wait-StorageAndNetwork
         # A volume returns to a paused node if no other node reaches its disk.
         Wait-Until 'the volumes to leave' {
             -not (Get-ClusterSharedVolume | Where-Object { $_.State -eq 'Online' -and $_.OwnerNode -eq $node })
@@ -112,7 +123,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         if (-not (Test-QuorumWithout $node)) { throw 'a restart would endanger quorum' }
         Restart-Computer -ComputerName $node.Name -Force -Wait -Timeout $TimeoutSeconds
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
-        Wait-Until 'the storage to work' { Test-Storage }
+        Wait-StorageAndNetwork
         $null = $node | Resume-ClusterNode -Failback Immediate
         # A VM that has returned may leave again, to follow its volume's site, before the last one is back.
         $returned = @{}
@@ -123,6 +134,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         }
         foreach ($role in $roles | Where-Object { -not $returned[$_.Name] }) { Move-RoleBack $role $node }
         Wait-Until 'the roles to settle' { Test-Settled }
+        Wait-StorageAndNetwork
         $down = $roles | Where-Object State -ne 'Online'
         if ($down) { throw "$($down.Name -join ', ') is not online after the failback" }
         "$node is patched"

@@ -121,9 +121,13 @@ def reported_problems(lab: LabState, *, with_paused_guests: bool = True) -> list
         text = f"the guests {listed(lab.split_guests)} are split (end it with `hvc heal all guests`)"
         found.append(HealthProblem("", text, needs_operator=True))
     if lab.cut_links and not found:
-        text = f"the link from {lab.cut_links} is cut (end that with `hvc heal --all`)"
-        found.append(HealthProblem("", text, needs_operator=True))
+        found.append(cut_links_problem(lab.cut_links))
     return found
+
+
+def cut_links_problem(links: str) -> HealthProblem:
+    """Return the problem for links that an operator has cut, given as `describe_cut_links` names them."""
+    return HealthProblem("", f"the link from {links} is cut (end that with `hvc heal --all`)", needs_operator=True)
 
 
 def problems(lab: LabState) -> list[HealthProblem]:

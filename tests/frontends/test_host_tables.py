@@ -120,7 +120,7 @@ def test_lab_file_changes_all_instances_or_one_or_adds_one() -> None:
       { class = "MSFT_NetAdapter", properties = { name = "lan", DriverVersion = "2" }, nodes = ["HV1"] },
       { class = "MSFT_NetAdapter", properties = { Name = "USB", DriverVersion = "3" }, nodes = ["HV1"] },
     ]"""
-    for node, versions in ((1, "1123"), (2, "111")):
+    for node, versions in ((1, "11213"), (2, "1111")):
         found = query(host(windows, node=node), "SELECT DriverVersion FROM MSFT_NetAdapter", "ROOT\\standardcimv2")
         assert "".join(row["DriverVersion"] for row in found) == versions
 

@@ -39,6 +39,17 @@ function Test-Storage {
     -not $blocked -and -not (Get-AnyVM | Where-Object State -eq 'PausedCritical')
 }
 
+# A drain can move a VM to a node that its clients cannot reach. Disable the adapters that have no cable.
+function Test-Network {
+    $members = (Get-ClusterNode | Where-Object State -in 'Up', 'Paused').Name
+    -not (Get-NetAdapter -CimSession $members | Where-Object Status -eq 'Disconnected')
+}
+
+function Wait-StorageAndNetwork {
+    Wait-Until 'the storage to work' { Test-Storage }
+    Wait-Until 'the network adapters to connect' { Test-Network }
+}
+
 # Dynamic quorum can make up for one node that leaves in order. Otherwise the remaining votes must be a majority.
 function Test-QuorumWithout($Node) {
     $quorum = Get-ClusterQuorum
@@ -73,7 +84,7 @@ function Move-RoleBack($Role, $Node) {
 
 switch ($module.Params.state) {
     'drained' {
-        Wait-Until 'the storage to work' { Test-Storage }
+        Wait-StorageAndNetwork
         $module.Result.changed = $node.DrainStatus -ne 'Completed'
         $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
         $module.Result.roles = @($roles | ForEach-Object Name)
@@ -84,11 +95,16 @@ switch ($module.Params.state) {
         # A drain leaves the VMs without a cluster role where they are.
         $left = Get-VM | Where-Object State -notin 'Off', 'Saved'
         if ($left) { $module.FailJson("A restart of $node would stop $($left.Name -join ', ').") }
+        Wait-StorageAndNetwork
+        # A volume returns to a paused node if no other node reaches its disk.
+        Wait-Until 'the volumes to leave' {
+            -not (Get-ClusterSharedVolume | Where-Object { $_.State -eq 'Online' -and $_.OwnerNode -eq $node })
+        }
         if (-not (Test-QuorumWithout $node)) { $module.FailJson("A restart of $node would endanger quorum.") }
     }
     'up' {
         if ($node.State -eq 'Paused') {
-            Wait-Until 'the storage to work' { Test-Storage }
+            Wait-StorageAndNetwork
             $null = $node | Resume-ClusterNode -Failback Immediate
             $module.Result.changed = $true
         }
@@ -110,6 +126,7 @@ switch ($module.Params.state) {
             $module.Result.changed = $true
         }
         Wait-Until 'the roles to settle' { Test-Settled }
+        Wait-StorageAndNetwork
         $down = $roles | Where-Object State -ne 'Online'
         if ($down) { $module.FailJson("$($down.Name -join ', ') is not online after the failback.") }
     }

@@ -201,7 +201,7 @@ def _cut_links(snapshot: Snapshot) -> str:
     down = down_nodes(snapshot)
     rules = [rule for rule in snapshot.link_faults if snapshot.node_name(rule.node) not in down]
     links = describe_cut_links(snapshot.definition, rules)
-    return links and f"the link from {links} is cut (end that with `hvc heal --all`)"
+    return links and health.cut_links_problem(links).text
 
 
 def _problems(snapshot: Snapshot) -> list[str]:

@@ -116,7 +116,7 @@ Assert-Equal 'Running' (Set-Service clussvc -StartupType Automatic -Status Runni
 Assert-Equal 'True,NoChangeNeeded' @((Get-WindowsFeature Hyper-V).Installed, (Install-WindowsFeature Failover-Clustering).ExitCode)
 Assert-Error 'NotEmulated*' { Add-WindowsFeature Fax }
 Assert-Error 'GetHotFixNoEntriesFound*' { Get-HotFix KB2 }
-Assert-Equal 'Up,Up,Up' (Get-NetAdapter).Status
+Assert-Equal 'Up,Up,Up,Up' (Get-NetAdapter).Status
 Assert-Equal '198.51.100.11' (Get-NetAdapter *B | Get-NetIPAddress -AddressFamily IPv4).IPAddress
 Assert-Equal 'True,True,False' (Test-Connection HV2, Hosts, nowhere -Quiet)
 Assert-Equal 'Success' (Test-Connection -ComputerName HV2 -Count 1).Status

@@ -121,6 +121,22 @@ def test_example_moves_no_vm_while_a_coordinator_is_stalled(lab: Lab, runs_on: s
 
 
 @pytest.mark.needs("docker")
+@pytest.mark.parametrize("link", ["network", "bus:B"])
+def test_example_moves_no_vm_while_a_host_has_a_disconnected_adapter(lab: Lab, link: str) -> None:
+    """HV3 has no VM, and the VMs have no network of their own, so nothing but the adapter shows the fault."""
+    before = incarnations(lab)
+    lab.cut("HV3", links=[link])
+    noticed = "(Get-NetAdapter -CimSession HV3).Status -contains 'Disconnected'"
+    assert lab.run_powershell(f"Wait-HvcCondition {{ {noticed} }} -TimeoutSeconds 100", timeout=120).stderr == ""
+    with sandboxed(lab, "HV2", "-Command", EXAMPLE) as process:
+        output = "Stopped at HV1: timed out waiting for the network adapters to connect\n"
+        assert (process.communicate(timeout=120), process.returncode) == ((output, ""), 1)
+    assert restarted_since(lab, before) == set()
+    assert lab.vm("Web").owner == "HV1"
+    assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
 def test_example_restarts_no_host_on_which_a_vm_without_a_role_runs(lab: Lab) -> None:
     add = [find_hvc(), "add", "vm", "Solo", "--no-role", "--node", "HV1", "--set", "Memory.Startup=64MB"]
     subprocess.run([*add, "--state", str(lab.state_dir)], timeout=120, check=True)

@@ -206,6 +206,20 @@ def test_update_is_refused_while_no_client_reaches_a_host_that_has_no_vm(lab: La
 
 
 @pytest.mark.system
+def test_update_restarts_no_host_if_a_link_is_cut_during_its_drain(lab: Lab) -> None:
+    before = incarnations(lab)
+    lab.hang_migrations("HV1")
+    with subprocess.Popen(command(lab, "HV1", "--max-retries-per-node", "0"), stdout=subprocess.PIPE) as process:
+        lab.wait_until(lambda _: lab.vm("Web").moving_to, "the migration of Web")
+        lab.cut("HV3", links=["network"])
+        lab.hang_migrations("HV1", hang=False)
+        output, _ = process.communicate(timeout=240)
+    [node] = json.loads(output)["nodes"]
+    assert (process.returncode != 0, node["status"], "HV3" in node["error"]) == (True, "Failed", True), node
+    assert restarted_since(lab, before) == set()
+
+
+@pytest.mark.system
 def test_drain_of_the_only_host_with_a_path_fails_as_assess_predicts(lab: Lab) -> None:
     """HV3 has no VM, but the VMs of the other hosts reach their volume through it."""
 

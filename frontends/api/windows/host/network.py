@@ -5,6 +5,7 @@ from typing import Final
 from frontends.api.windows import file_servers
 from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
+from model.cluster.definition import DEFAULT_LINK
 from model.cluster.network_states import InterfaceState
 from model.cluster.settings import CLUSTER_ADDRESS
 from model.cluster.vocabulary import ResourceState
@@ -21,13 +22,14 @@ UNSTATED_BITS_PER_S: Final = 10 * 10**9
 
 
 def adapters(view: WindowsView) -> list[Object]:
-    """Return the instances of MSFT_NetAdapter: one for each cluster network and each VM network."""
+    """Return the instances of MSFT_NetAdapter: one for each cluster network and VM network, and the default link."""
     settings = view.definition.settings
     networks = {settings.interface_name(network.bus): network for network in settings.networks}
     links: list[tuple[str, str | None]] = [
         (name, identity.node_address(network.bus, view.node)) for name, network in networks.items()
     ]
-    links += [(name, None) for name in view.definition.networks]
+    links += [(name, None) for name in view.definition.networks if name != DEFAULT_LINK]
+    links.append((DEFAULT_LINK, None))
     facts = (fact for fact in view.lab.fact_log.facts if fact.node == view.node)
     is_up: dict[str, bool] = {}
     for fact in facts:
