@@ -92,6 +92,12 @@ class DiskChecker:
             self._own_luns[lun] = ReservationChecker(self._world, lun)
         return self._own_luns[lun]
 
+    def _online_on_own_lun(self, lun: LunId, name: str, node: NodeId, token: int) -> None:
+        # Forced quorum can discard a volume, after which a VM may have its LUN to itself.
+        if self._world.definition.volume_on(lun) is None:
+            self._volumes.pop(lun, None)
+        self._own_lun(lun).online(name, node, token)
+
     def _lun(self, lun: LunId) -> VolumeChecker | ReservationChecker:
         return self._volumes.get(lun) or self._own_lun(lun)
 
@@ -129,6 +135,8 @@ class DiskChecker:
             lun.wrote(entry, self._writer)
             return
         lun.executed(entry)
+        if entry.lun in self._volumes:
+            self._own_lun(entry.lun).executed_on_volume(entry)
         if entry.command in REGISTERS and entry.service_key and (key := ReservationKey.decode(entry.service_key)):
             for use in self._open_disks(key.node, entry.lun):
                 lun.registers(key, use)
@@ -236,7 +244,7 @@ class DiskChecker:
         elif isinstance(instruction, MoveDisks):
             for target in instruction.targets:
                 if not target.firsts:
-                    self._own_lun(target.lun).online(vm.group, vm.node, instruction.order)
+                    self._online_on_own_lun(target.lun, vm.group, vm.node, instruction.order)
 
     def _fenced(self, vm: VmInstance, known: LayerTree, token: int) -> None:
         use = self.sectors.give(vm, known, token)
@@ -247,7 +255,7 @@ class DiskChecker:
         if known.shared:
             self._volumes[known.lun].online(use, known.base.first)
         else:
-            self._own_lun(known.lun).online(disk.name, vm.node, token)
+            self._online_on_own_lun(known.lun, disk.name, vm.node, token)
 
     def vm_online(self, vm: VmInstance, memory: bytes | None) -> None:
         """Check a guest that begins to run."""

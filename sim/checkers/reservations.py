@@ -84,17 +84,27 @@ class ReservationChecker:
 
     def executed(self, entry: JournalEntry) -> None:
         """Check a successful command that is not a write."""
-        self._commands += 1
-        if entry.command in REGISTERS and entry.service_key:
-            self._registered[entry.nexus] = self._commands
-        elif entry.command in _TAKES:
-            self._taken[entry.nexus.initiator] = self._commands
+        self._count(entry)
+        if entry.command in _TAKES:
             self._takes(entry)
         if self._lost_holder():
             raise self._violation(
                 f"{entry.command} by {entry.nexus} left {self._name} without a reservation holder, "
                 "so any host can write"
             )
+
+    def executed_on_volume(self, entry: JournalEntry) -> None:
+        """Note a command from the time in which the LUN holds a volume, for the checks of its later users."""
+        if entry.command.startswith(_OUT):
+            self._count(entry)
+            self._lost_holder()
+
+    def _count(self, entry: JournalEntry) -> None:
+        self._commands += 1
+        if entry.command in REGISTERS and entry.service_key:
+            self._registered[entry.nexus] = self._commands
+        elif entry.command in _TAKES:
+            self._taken[entry.nexus.initiator] = self._commands
 
     def registers(self, key: ReservationKey, use: CheckedDisk) -> None:
         """Check that step 1 precedes step 2: a node stops any earlier user of the LUN before it registers."""
