@@ -7,7 +7,8 @@ import pytest
 
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId
-from model.scenario.faults import BreakVm, CutLinks, KillProcess, PartitionNodes, RepairAll, StartProcess
+from model.links.table import LinkKind
+from model.scenario.faults import BreakVm, CutLinks, HealLinks, KillProcess, PartitionNodes, RepairAll, StartProcess
 from model.storage.catalog_format import LABEL_LBA
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
@@ -16,6 +17,7 @@ from node.core.database.database import Group
 from node.core.database.mounts import Mounts
 from node.core.interface.procedure import Steps, Wait
 from node.core.owner.mounting import Mounter, read_label
+from sim.checkers.disks import DiskChecker
 from sim.faults.recoveries import loss_of_all_hosts
 from tests.sim.lab import wait
 from tests.sim.regressions import fails_with
@@ -335,4 +337,21 @@ def test_old_configuration_of_a_vm_on_an_unreadable_lun_does_not_take_the_disk_o
     lab.world.array.mask(lun, masked=False)
     wait(lab.world, 30)
     assert [len(group(lab, name).definition.disks) for name in ("D1", "Web")] == [1, 2]
+    assert_serves(lab)
+
+
+@fails_with(DiskChecker, "_online_on_own_lun", "self._volumes.pop(lun, None)", "pass")
+def test_vm_takes_the_lun_of_a_discarded_volume_that_never_reached_the_array() -> None:
+    lab = leave_behind(Operator())
+    hosts = ("HyperV-1", "HyperV-2")
+    for host in hosts:
+        lab.do(CutLinks.of(host, LinkKind.ARRAY))
+    lab.submit(op.AddVolume(str(SPARE), name="Lost"), seconds=1)
+    assert [volume.name for volume in lab.world.definition.volumes] == ["Lost"]
+    lab.do(KillProcess("all"))
+    for host in hosts:
+        lab.do(HealLinks(host))
+    force_old_database(lab)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=5)
+    assert group(lab).definition.disk.lun == SPARE
     assert_serves(lab)
