@@ -5,7 +5,7 @@ A lab of an earlier format is upgraded as it is read (see `upgrades`). A lab of 
 
 from typing import Final
 
-FORMAT: Final = 40
+FORMAT: Final = 41
 """Increment this whenever stored state changes. CONTRIBUTING.md lists the steps."""
 OLDEST_FORMAT: Final = 11
 """The first format that can be upgraded. It never changes."""

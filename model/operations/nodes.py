@@ -23,7 +23,7 @@ class Pause(Operation):
     Raises:
         NOT_FOUND: The lab has no such node.
         REFUSED: The cluster has no quorum, `to` is not available, the node is already being drained, or a VM could
-            not move. A node whose drain failed stays paused.
+            not move or did not come online on its target. A node whose drain failed stays paused.
         USAGE: `force` or `to` was given without `drain`.
     """
 

@@ -442,7 +442,7 @@ class Attacker:
         reply = injection.reply()
         if reply is not None and reply.code not in (OK, NO_REPLY, *UNKNOWN_OUTCOME):
             return no_effect
-        after = await self._until_moves_end(cluster, before)  # a drain ends before its VMs are restored
+        after = await self._until_moves_end(cluster, before)
         if isinstance(operation, op.Pause):
             drained = [node.name for node in after.nodes if node.drain is DrainStatus.COMPLETED]
             return "" if operation.name in drained else no_effect

@@ -2613,7 +2613,7 @@ class Calls(ABC):
         Raises:
             NotFoundError: The lab has no such node.
             RefusedError: The cluster has no quorum, `to` is not available, the node is already being drained, or a
-                VM could not move. A node whose drain failed stays paused.
+                VM could not move or did not come online on its target. A node whose drain failed stays paused.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
             LabError: `force` or `to` was given without `drain`.
@@ -3641,8 +3641,8 @@ class Calls(ABC):
         """Run a rolling update: drain each node in turn, restart its host, and resume it with failback.
 
         By default, nodes with the fewest VMs go first and the leader goes last. A node whose drain keeps failing is
-        resumed without a restart, and has failed. So has a node that is down, whose roles do not return or keep
-        failing, or whose restart has left a VM without a role off.
+        resumed without a restart, and has failed. So has a node that is down, whose roles do not come online
+        elsewhere, do not return or keep failing, or whose restart has left a VM without a role off.
 
         Args:
             nodes: The nodes to update, in order. Default: all members.

@@ -304,7 +304,10 @@ class Database:
         has_new_host = not group.definition.clustered and group.definition.possible != (group.owner,)
         if has_new_host:
             group = replace(group, definition=unclustered.on_host(group.definition, group.owner))
-        self.group_index.remove(self.groups[group.name])
+        before = self.groups[group.name]
+        if before.starts_away and (why := before.why_start_failed(group)):
+            self._note_failed_arrival(before, why)
+        self.group_index.remove(before)
         self.group_index.add(group)
         self.groups[group.name] = group
         if has_new_host:
@@ -664,11 +667,22 @@ class Database:
         self.layout_changed()
         return True
 
+    def describe_arrival(self, group: Group, why: str) -> str:
+        """Describe a group that did not come online on the target of its move."""
+        target = self.members[group.moving_to or group.owner]
+        return f"{group.name} did not come online on {target.name}: {why}"
+
+    def _note_failed_arrival(self, group: Group, why: str) -> None:
+        member = self.members.get(group.home)
+        if member is not None and member.drain is DrainStatus.IN_PROGRESS and not member.failed_arrival:
+            self.members[member.id] = replace(member, failed_arrival=self.describe_arrival(group, why))
+
     def _end_drain(self, command: EndDrain) -> bool:
         member = self.members.get(command.node)
         if member is None or member.drain is not DrainStatus.IN_PROGRESS:
             return False
-        self.members[member.id] = replace(member, drain=command.status)
+        failed_arrival = command.reason if command.is_arrival else member.failed_arrival
+        self.members[member.id] = replace(member, drain=command.status, failed_arrival=failed_arrival)
         return True
 
     def _assign_coordinator(self, command: AssignVolume) -> bool:

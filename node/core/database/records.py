@@ -91,6 +91,7 @@ class Member(Value):
         bare: There is no cluster, or it was created without this host, which has not been added since.
         retiring: The host is outside the cluster, and is forgotten once it has left.
         migrations_hang: An injected fault stops the node's outgoing live migrations, until this incarnation ends.
+        failed_arrival: Describes the first group that the latest drain has moved, and that failed on its target.
     """
 
     id: NodeId
@@ -112,6 +113,7 @@ class Member(Value):
     bare: bool = False
     retiring: bool = False
     migrations_hang: bool = False
+    failed_arrival: str = ""
 
     @property
     def has_vote(self) -> bool:
@@ -129,7 +131,8 @@ class Member(Value):
         drain = DrainStatus.IN_PROGRESS if command.paused and command.drain else DrainStatus.NOT_INITIATED
         drains = self.drains + (drain is DrainStatus.IN_PROGRESS)
         recalls = not command.paused and command.failback is Failback.IMMEDIATE
-        return replace(self, paused=command.paused, drain=drain, force=command.force, drains=drains, recalls=recalls)
+        paused = replace(self, paused=command.paused, drain=drain, force=command.force, drains=drains, recalls=recalls)
+        return replace(paused, failed_arrival="")
 
     def admitted(self) -> Member:
         """Return a copy with a new shared-volume key."""
@@ -273,6 +276,17 @@ class Group(Value):
         return self.moving_to != NO_NODE and self.state is GroupState.OFFLINE and self.desired
 
     @property
+    def starts_away(self) -> bool:
+        """Whether the group is starting on another node than the one from which it was drained."""
+        return self.home not in (NO_NODE, self.owner) and self.state is GroupState.PENDING and self.desired
+
+    def why_start_failed(self, after: Group) -> str:
+        """Return why the start of a pending group has failed, given its next record, or "" if it has not."""
+        if after.fencing_token != self.fencing_token:
+            return after.cause or after.reason
+        return "" if after.runs else after.reason or after.cause
+
+    @property
     def cannot_start(self) -> bool:
         """Whether the group is shown as Failed because no node can start it. It is placed like any offline group."""
         return self.state is GroupState.OFFLINE and self.desired and self.cause == NO_MEMORY
@@ -315,7 +329,7 @@ class Group(Value):
     def assigned(self, by: AssignGroup) -> Group:
         """Return a copy that has the next fencing token and is pending on the assigned owner (possibly the same)."""
         fencing_token = FencingToken(self.fencing_token + 1)
-        home = self.home if by.owner in (self.moving_to, self.owner) else NO_NODE
+        home = self.home if by.is_diverted or by.owner in (self.moving_to, self.owner) else NO_NODE
         restored = self.arrives and self.move_kind is MoveKind.QUICK and by.owner == self.moving_to
         ended = self._ended(MigrationState.NO_MIGRATION if by.resumes else MigrationState.FAILURE)
         return Group(

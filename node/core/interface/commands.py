@@ -148,6 +148,7 @@ class AssignGroup(Tagged):
     holder: Incarnation = NO_INCARNATION  # the owner's incarnation that received the VM's memory
     code: FactCode = FactCode.NONE
     lost: NodeId = NO_NODE  # the previous owner, if the group needs a new one because that node has left
+    is_diverted: bool = False  # it ends a planned move whose target can no longer take the group
 
 
 class BeginMove(Tagged):
@@ -307,11 +308,15 @@ class PauseNode(Tagged):
 
 
 class EndDrain(Tagged):
-    """End a node's drain: either all groups have moved, or the remaining ones cannot."""
+    """End a node's drain: either all groups have moved, or the remaining ones cannot.
+
+    If `is_arrival` is set, `reason` describes a group that has left the node and did not come online.
+    """
 
     node: NodeId
     status: DrainStatus
     reason: str
+    is_arrival: bool = False
 
 
 class SetMigrationsHung(Tagged):

@@ -34,6 +34,7 @@ class Evacuation:
 
     def __init__(self, now: Instant, groups: Iterable[Group]) -> None:
         self.began = now
+        self.emptied: Instant | None = None  # when the last group had left, but others were still starting
         self._earlier_moves = {group.moves for group in groups if not group.migrates}
 
     def has_left_behind(self, group: Group) -> bool:

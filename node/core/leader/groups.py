@@ -80,6 +80,7 @@ from node.core.placement.placement import (
 from node.core.placement.protected_networks import VmNetworks
 from node.core.placement.search import BlockingRules, PlacementSearch
 
+from .arrivals import end_after_arrivals
 from .evacuation import FailedMigrations
 from .failback import Failbacks
 from .failures import ARRAY_CAUSES, FailureAction, Failures
@@ -250,8 +251,14 @@ class GroupPlanner:
         return commands
 
     def _end_of_drain(self, now: Instant, database: Database, member: Member, planned: list[Command]) -> list[Command]:
-        """Apply `end_of_drain`. A drain also waits for volumes that cannot move, and fails after PendingTimeout."""
-        commands = end_of_drain(database, member, planned, self._plan)
+        """Return the commands that end a drain. It waits for volumes that cannot move, for up to PendingTimeout."""
+        evacuation = self._failed_migrations.evacuation_of(member.id)
+        assert evacuation is not None, "the node is being drained"
+        if _running_roles(database, member.id):
+            commands = _end_of_stuck_drain(database, member, planned, self._plan)
+        else:
+            end = end_after_arrivals(now, database, member, evacuation, self._timing, self.waits.until)
+            commands = [] if end is None else [end]
         if not any(isinstance(command, EndDrain) for command in commands):
             return commands
         if stalled := database.stalled_volumes(member.id):
@@ -260,8 +267,6 @@ class GroupPlanner:
             reason = describe_no_successor(needed)
         else:
             return commands
-        evacuation = self._failed_migrations.evacuation_of(member.id)
-        assert evacuation is not None, "the node is being drained"
         until = Instant(evacuation.began + self._timing.pending)
         if now < until:
             self.waits.until(until)
@@ -545,7 +550,8 @@ class GroupPlanner:
             if group.moving_to not in nodes.available_to(definition)
             else "can no longer take the group"
         )
-        return self._assign(group, why, f"the target node {gone}", FactCode.NONE, leave=False)
+        command = self._assign(group, why, f"the target node {gone}", FactCode.NONE, leave=False)
+        return command and replace(command, is_diverted=True)
 
     def _assign(
         self, group: Group, why: PlacementCause, cause: str, code: FactCode, *, leave: bool
@@ -731,11 +737,11 @@ def offline_moves(
     return moves
 
 
-def end_of_drain(database: Database, member: Member, planned: Sequence[Command], plan: Arrangement) -> list[Command]:
-    """Return the commands that complete or fail a node's drain, given the commands already planned."""
+def _end_of_stuck_drain(
+    database: Database, member: Member, planned: Sequence[Command], plan: Arrangement
+) -> list[Command]:
+    """Return the commands that fail or force a drain once none of the groups that are left can move."""
     left = _running_roles(database, member.id)
-    if not left:
-        return [EndDrain(member.id, DrainStatus.COMPLETED, "no groups are running on the node")]
     moving = {command.group for command in planned if isinstance(command, BeginMove | AssignGroup)}
     stuck = [g for g in left if g.name not in moving and g.moving_to == NO_NODE and g.state is GroupState.ONLINE]
     if not stuck or not all(group in stuck for group in left) or plan.cut_short:

@@ -4,9 +4,10 @@ The `groups` module drives the state transitions.
 
 from enum import Enum
 
-from model.cluster.definition import Extent
+from model.cluster.definition import Extent, Role
+from model.cluster.move_types import saving_us
 from model.cluster.real_policy import REAL_SHUTDOWN_S
-from model.cluster.vocabulary import NO_NODE, US_PER_S, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, US_PER_S, Instant, LunId, PathName, ReservationKey
 from model.storage.orders import FoundDisk
 from model.values import replace
 from model.vms.real_machine import RealMachine, machine_of
@@ -84,6 +85,7 @@ class Run:
         self.image: MemoryImage | None = None  # memory to resume from, migrated from node `source`
         self.source = NO_NODE
         self.restore_us = 0  # the time needed to read a saved state
+        self.start_us = 0  # the time that a healthy start may need
         self.saving_us = 0  # the time needed for the save in progress, or 0
         self.unreserved = False  # a disk was found to be missing or to have no reservation, so the instance must stop
 
@@ -147,13 +149,11 @@ class Run:
 
         Only the VM's disk knows whether it holds a saved state, so a starting VM gets the longer of the two times.
         """
-        if self.assigned.definition.vm.is_real and self.phase in (Phase.BOOTING, Phase.STOPPING):
-            state_s = self.assigned.definition.vm.memory_mb // REAL_STATE_MB_PER_S
-            if self.phase is Phase.BOOTING:
-                return (REAL_START_S + state_s) * US_PER_S
-            return (REAL_SHUTDOWN_S + (state_s if self.saving_us else 0)) * US_PER_S
         if self.phase is Phase.BOOTING:
-            return max(self.boot_delay_us, self.restore_us)
+            return self.start_us
+        if self.assigned.definition.vm.is_real and self.phase is Phase.STOPPING:
+            state_s = self.assigned.definition.vm.memory_mb // REAL_STATE_MB_PER_S
+            return (REAL_SHUTDOWN_S + (state_s if self.saving_us else 0)) * US_PER_S
         return self.saving_us
 
     @property
@@ -166,6 +166,13 @@ class Run:
     def has_resources(self) -> bool:
         """Whether the group is a role with resources rather than a VM."""
         return bool(self.assigned.definition.resources)
+
+
+def expected_start_us(group: Role, time_scale: float) -> int:
+    """Return the time that a healthy VM may need to boot, or to restore its saved state."""
+    if group.vm.is_real:
+        return (REAL_START_S + group.vm.memory_mb // REAL_STATE_MB_PER_S) * US_PER_S
+    return max(int(group.vm.boot_delay_ms * time_scale * US_PER_MS), saving_us(group, time_scale))
 
 
 def joining(run: Run, lun: LunId, path: PathName) -> str:

@@ -41,7 +41,7 @@ from node.core.migration.target import Incoming
 from .catalog_keeper import CatalogKeeper
 from .disk_orders import DiskOrders
 from .disk_plans import plan_start
-from .group_run import LunAccess, Phase, Run, checking
+from .group_run import LunAccess, Phase, Run, checking, expected_start_us
 from .run_fencing import PlaceToFence, RunFencing
 from .run_paths import RunPaths
 from .space import follow_free_space
@@ -229,6 +229,7 @@ class Groups:
         delay = int(group.definition.vm.boot_delay_ms * self._time_scale * US_PER_MS)
         run = Run(group, delay, is_stand_in=group.name not in self._database().groups)
         run.restore_us = saving_us(group.definition, self._time_scale)
+        run.start_us = expected_start_us(group.definition, self._time_scale)
         memory = self._incoming.take(group)
         if memory is not None:
             run.image, run.source = memory

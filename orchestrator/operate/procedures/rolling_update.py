@@ -125,8 +125,8 @@ async def update(
     """Run a rolling update: drain each node in turn, restart its host, and resume it with failback.
 
     By default, nodes with the fewest VMs go first and the leader goes last. A node whose drain keeps failing is resumed
-    without a restart, and has failed. So has a node that is down, whose roles do not return or keep failing, or whose
-    restart has left a VM without a role off.
+    without a restart, and has failed. So has a node that is down, whose roles do not come online elsewhere, do not
+    return or keep failing, or whose restart has left a VM without a role off.
 
     Raises:
         NOT_FOUND: The lab has no such node.
@@ -381,7 +381,8 @@ class RollingUpdate:
                 await self._drain_and_restart(node)
                 return
             except Failure as error:
-                if attempt == attempts or isinstance(error, _UpdateStopped):
+                # After a failed arrival the node is empty, so another drain would succeed and hide the outage.
+                if attempt == attempts or isinstance(error, _UpdateStopped) or error.code == "arrival-failed":
                     raise
                 self._progress(f"{node.name}: attempt {attempt} of {attempts} failed: {error.text}")
             await asyncio.sleep(self._observer.driver.definition.timing().looks_alive / US_PER_S)

@@ -220,6 +220,22 @@ def test_update_restarts_no_host_if_a_link_is_cut_during_its_drain(lab: Lab) -> 
 
 
 @pytest.mark.system
+def test_update_neither_retries_nor_restarts_if_a_vm_fails_on_its_target() -> None:
+    text = """
+    cluster = { name = "ARRIVAL", profile = "ws2022", timing = "lab" }
+    node = [{ name = "N1" }, { name = "N2" }]
+    lun = [{ id = 2, size = "64 MiB" }]
+    vm = [{ name = "Own", lun = 2, owner = "N2" }]
+    witness = { kind = "file-share" }
+    """
+    with client_lab(textwrap.dedent(text)) as lab:
+        before = incarnations(lab)
+        lab.degrade("N1", links=["array"], delay="3s", duration="14s")
+        assert update(lab, "N2") == (Exit.FAILED, "Failed", [("N2", "Failed", 1)])
+        assert restarted_since(lab, before) == set()
+
+
+@pytest.mark.system
 def test_drain_of_the_only_host_with_a_path_fails_as_assess_predicts(lab: Lab) -> None:
     """HV3 has no VM, but the VMs of the other hosts reach their volume through it."""
 

@@ -5,9 +5,12 @@ import pytest
 from model import operations as op
 from model.cluster.policy import Policy
 from model.cluster.vocabulary import DrainStatus, MoveKind, NodeId
-from model.history.facts import FactKind
+from model.history.facts import Fact, FactKind
+from model.scenario.actions import Submit
+from model.scenario.faults import CutLinks, DegradeLinks, Fault, KillProcess
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
+from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.groups.operations import submit
 from tests.sim.lab import boots, leader, owners, send_request, since, start_lab, wait
@@ -121,3 +124,57 @@ def test_shutdown_stops_the_vm_which_then_starts_elsewhere() -> None:
     assert [fact.reason for fact in since(world, began, FactKind.VM_STOPPED)] == ["its host is shutting down"]
     assert owners(world)["D1"] != THREE
     assert world.checker.problems() == []
+
+
+def drain_status(world: CheckedWorld) -> DrainStatus:
+    return leader(world).core.replica.database.members[THREE].drain
+
+
+@pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.QUICK, MoveKind.SHUTDOWN])
+def test_drain_completes_only_once_its_vm_is_online_on_the_target(kind: MoveKind) -> None:
+    world = lab(Policy(default_move_type=kind))
+    began = world.now
+    assert send_request(world, DRAIN, seconds=30).ok
+    kinds = [fact.kind for fact in since(world, began) if fact.kind in (FactKind.VM_ONLINE, FactKind.DRAIN_COMPLETED)]
+    assert kinds == [FactKind.VM_ONLINE, FactKind.DRAIN_COMPLETED]
+
+
+def test_drain_fails_if_the_target_loses_its_storage_while_the_vm_arrives() -> None:
+    world = lab(Policy())
+    faults = FaultInjector(world)
+    faults.inject(DegradeLinks("HyperV-1", links=("array",), delay="35s", duration="70s"))
+    reply = send_request(world, op.Pause("HyperV-3", drain=True, to="HyperV-1"), seconds=100)
+    assert (reply.code, "D1 did not come online on HyperV-1" in reply.text) == ("arrival-failed", True), reply.text
+    assert (drain_status(world), owners(world)) == (DrainStatus.FAILED, {"D1": TWO})
+    assert send_request(world, DRAIN, seconds=5).ok
+
+
+def quick_drain_with(fault: Fault, *, once_assigned: bool) -> list[Fact]:
+    """Drain to HyperV-2, inject a fault, and return when the VM came online and how the drain ended."""
+    world = lab(Policy(default_move_type=MoveKind.QUICK))
+    assert leader(world).node != TWO
+    began = world.now
+    FaultInjector(world).inject(Submit(op.Pause("HyperV-3", drain=True, to="HyperV-2")))
+    wait(world, 0.1)
+    for _ in range(600 * once_assigned):
+        if leader(world).core.replica.database.groups["D1"].owner == TWO:
+            break
+        wait(world, 0.1)
+    FaultInjector(world).inject(fault)
+    wait(world, 700)
+    kinds = (FactKind.VM_ONLINE, FactKind.DRAIN_COMPLETED, FactKind.DRAIN_FAILED)
+    return [fact for fact in since(world, began) if fact.kind in kinds]
+
+
+def test_drain_waits_for_a_vm_that_was_diverted_from_a_dead_target() -> None:
+    online, end = quick_drain_with(KillProcess("HyperV-2"), once_assigned=False)
+    assert (online.kind, online.node, end.kind) == (FactKind.VM_ONLINE, ONE, FactKind.DRAIN_COMPLETED)
+
+
+@pytest.mark.parametrize(
+    ("fault", "once_assigned"), [(KillProcess("HyperV-2"), True), (CutLinks("HyperV-2", links=("peers",)), False)]
+)
+def test_drain_fails_if_the_target_dies_or_never_learns_of_the_vm(fault: Fault, once_assigned: bool) -> None:
+    facts = quick_drain_with(fault, once_assigned=once_assigned)
+    [end] = [fact for fact in facts if fact.kind is not FactKind.VM_ONLINE]
+    assert (end.kind, "D1 did not come online on HyperV-2" in end.reason) == (FactKind.DRAIN_FAILED, True)

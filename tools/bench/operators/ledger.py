@@ -9,7 +9,7 @@ from model import operations as op
 from model.errors import Exit, Failure
 
 Value: TypeAlias = int | str
-_ENDED_OTHERWISE: Final = ("failed", "stayed", "drain-failed", "io-error")
+_ENDED_OTHERWISE: Final = ("failed", "stayed", "drain-failed", "arrival-failed", "io-error")
 
 
 class ReportedResult(Enum):
