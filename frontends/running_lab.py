@@ -1,7 +1,7 @@
 """Reads the settings and state of a running lab, so that an assessment or a scenario can start from them."""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from analysis.assess.start_state import StartState
@@ -126,8 +126,20 @@ def running_lab(
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
     start = StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
+    start = replace(start, booted_on=tuple(_booted_elsewhere(current, best, running)))
     doubt = _witness_doubt(cluster, lab, guest_clusters)
     return lab, replace(start, witness_doubt=doubt, has_unmodelled_faults=bool(lab.unknowns))
+
+
+def _booted_elsewhere(cluster: ClusterDefinition, view: View, running: Container[str]) -> Iterator[tuple[str, str]]:
+    """Yield each running VM that uses the features of an older processor than its owner's, and where it booted."""
+    hosts = {node.id: node for node in cluster.nodes}
+    for row in view.groups:
+        first = hosts.get(row.booted_on)
+        if row.name not in running or first is None:
+            continue
+        if first.processor_generation < hosts[row.owner].processor_generation:
+            yield row.name, first.name
 
 
 def _witness_doubt(cluster: ClusterDefinition, lab: Lab, guest_clusters: Sequence[ClusterDefinition]) -> str:

@@ -163,14 +163,29 @@ def move_to_owners(lab: Lab, names: Collection[str]) -> list[Action]:
     """Return actions that move running groups to their `owner`, without the affinity rules for that time."""
     hosts = {node.id: node.name for node in lab.nodes}
     owners = {group.name: hosts[group.owner] for group in lab.groups if group.name in names and group.owner}
-    if not owners:
+    return _without_rules(lab, [op.Move(name, owner, "turn-off", ignore_locked=True) for name, owner in owners.items()])
+
+
+def boot_elsewhere(lab: Lab, booted_on: Iterable[tuple[str, str]]) -> list[Action]:
+    """Return actions that boot each of these VMs on the given host, and then bring it back with its memory."""
+    hosts = {node.id: node.name for node in lab.nodes}
+    owners = {group.name: hosts[group.owner] for group in lab.groups if group.owner}
+    moves = []
+    for name, host in booted_on:
+        if name in owners and host in hosts.values():
+            moves.append(op.Move(name, host, "turn-off", ignore_locked=True))
+            moves.append(op.Move(name, owners[name], "quick", ignore_locked=True))
+    return _without_rules(lab, moves)
+
+
+def _without_rules(lab: Lab, moves: Sequence[op.Move]) -> list[Action]:
+    if not moves:
         return []
     before: list[op.Operation] = [op.RemoveAffinityRule(rule.name) for rule in lab.rules]
     after: list[op.Operation] = [op.SetAffinityRule.of(rule) for rule in lab.rules]
     if lab.properties.cluster_enforced_anti_affinity:
         before.append(op.SetCluster({"cluster_enforced_anti_affinity": False}))
         after.append(op.SetCluster({"cluster_enforced_anti_affinity": True}))
-    moves = [op.Move(name, owner, "turn-off", ignore_locked=True) for name, owner in owners.items()]
     return [Submit(operation) for operation in (*before, *moves, *after)]
 
 

@@ -169,6 +169,9 @@ class Failovers:
         for name in sorted(start.running):
             leader.start_on_owner(leader.database.groups[name])
         leader.run()
+        for name, host in start.booted_on:
+            if name in leader.database.groups and host in self._ids:
+                leader.database.put(replace(leader.database.groups[name], booted_on=self._ids[host]))
         # Groups that were started after a failure get only the memory that the failovers leave.
         late = [action for action in start.faults if _brings_online(action)]
         self._request(leader, [action for action in start.faults if not _brings_online(action)])

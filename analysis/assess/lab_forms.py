@@ -54,7 +54,10 @@ def other_forms(running: LabForm, described: Lab) -> Iterator[LabForm]:
         yield LabForm(unsized, form.starts, "with the data disks whose size the lab file does not give")
     lab = _with_first_owners(form.lab, described)
     if _owners(lab) != _owners(form.lab):
-        starts = {name: replace(start, is_placed=False, running=frozenset()) for name, start in form.starts.items()}
+        starts = {
+            name: replace(start, is_placed=False, running=frozenset(), booted_on=())
+            for name, start in form.starts.items()
+        }
         yield LabForm(lab, starts, "with the VMs placed as in the lab file")
 
 

@@ -7,6 +7,8 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import DEFAULT_LINK
+from model.cluster.move_types import longest_quick_move_us
+from model.cluster.vocabulary import US_PER_S
 from model.lab.lab import Lab
 from model.lab.scenario_file import Scenario
 from model.links.carried import lost_links
@@ -18,7 +20,7 @@ from model.scenario.targets import BUS
 from model.values import replace
 
 from .cases import catalogue_of, catalogue_of_case, elementary
-from .conditions import make_leader, move_to_owners, stages_of, take_vote
+from .conditions import boot_elsewhere, make_leader, move_to_owners, stages_of, take_vote
 from .engine import misplaced
 from .real_cluster import with_failed_parts
 from .result import CaseOutcome, CaseResult, DownReason, VmFate
@@ -86,6 +88,7 @@ def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[A
     yield from make_leader(condition.leader, voters)
     if misplaced(lab, start):  # which ones depends on the order in which the groups start
         yield from move_to_owners(lab, start.running)
+    yield from boot_elsewhere(lab, start.booted_on)
     yield from start.faults
     if condition.without_vote:
         yield from take_vote(condition.without_vote)
@@ -105,8 +108,16 @@ def _one_by_one(lab: Lab, faults: Iterable[Action]) -> Iterator[ScenarioStep]:
             yield ScenarioStep(fault, wait_s=_failover_s(lab))
         elif isinstance(fault.operation, op.Offline):
             yield ScenarioStep(fault, expect=Expectation(_failover_s(lab), down=(fault.operation.name,)))
+        elif isinstance(fault.operation, op.Move):
+            yield ScenarioStep(fault, wait_s=REQUEST_S + _move_s(lab, fault.operation))
         else:
             yield ScenarioStep(fault, wait_s=REQUEST_S)
+
+
+def _move_s(lab: Lab, move: op.Move) -> int:
+    """Return the time in which a VM boots, or is saved and restored."""
+    role = next(group for group in lab.groups if group.name == move.vm)
+    return math.ceil(max(role.vm.boot_delay_ms / 1000, longest_quick_move_us([role], 1.0) / US_PER_S))
 
 
 def _failover_s(lab: Lab) -> int:

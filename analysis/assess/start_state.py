@@ -19,6 +19,7 @@ class StartState:
         is_placed: Whether each VM is known to run on its `owner`. Otherwise the VMs start as those of a lab file do.
         running: The groups that run on their `owner` even if a new cluster would start them elsewhere. A failover can
             break a soft affinity rule, and a new rule moves no group.
+        booted_on: Those of the `running` VMs that have migrated from an older processor, and the host of that boot.
         given_up: The groups that have failed, and that the cluster does not restart. `requests` keep them offline.
         witness_doubt: Why the real witness may have no vote to give, for a reason outside this cluster, or "".
         has_unmodelled_faults: Whether something hangs or is stalled, which `faults` cannot reproduce.
@@ -30,6 +31,7 @@ class StartState:
     without_vote: str = ""
     is_placed: bool = True
     running: frozenset[str] = frozenset()
+    booted_on: tuple[tuple[str, str], ...] = ()
     given_up: tuple[str, ...] = ()
     witness_doubt: str = ""
     has_unmodelled_faults: bool = False

@@ -20,7 +20,7 @@ from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import TwoClusters, simulated_lab
 
 from .cluster_probe import ClusterProbe
-from .conditions import FaultStage, drained_by, make_leader, move_to_owners, take_vote
+from .conditions import FaultStage, boot_elsewhere, drained_by, make_leader, move_to_owners, take_vote
 from .downtime import Interruptions
 from .leader import interrupted_drains
 from .result import CaseOutcome, Condition, DownReason, VmFate, VmResult, WhyDown
@@ -105,6 +105,7 @@ class Trial:
         self._place({name: group.owner for name, group in self.hosts.groups.items() if group.owner is not None})
         at_home = {name for name, host in self.hosts.hosts().items() if host.node == self.hosts.groups[name].owner}
         self.set_up(move_to_owners(self._described, start.running - at_home))
+        self.set_up(boot_elsewhere(self._described, start.booted_on))
         self.set_up(start.faults)
         if start.without_vote not in ("", self.condition().without_vote):
             self.set_up(take_vote(start.without_vote))

@@ -155,6 +155,7 @@ class GroupView(Value):
     current_checkpoint: int = 0  # the id of the checkpoint from which the VM has continued
     disk_job: DiskJobView | None = None
     left_offline: bool = False  # a failure, and no operator, has stopped it, and it does not start by itself
+    booted_on: NodeId = NO_NODE  # the node whose processor features a running VM uses
 
     @property
     def luns(self) -> set[LunId]:

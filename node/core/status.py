@@ -261,6 +261,7 @@ def _group(
         paused=group.power.paused,
         saved=group.power.saved and not group.runs,
         left_offline=group.left_offline,
+        booted_on=group.booted_on,
     )
 
 

@@ -88,7 +88,7 @@ class OutgoingRequest:
 
     async def _repeat(self, timeout_s: float, *, early: bool) -> node_pb2.OperatorReply:
         self._message.early = early
-        async with self._observer.explaining(f"the result of {self._operation.NAME}"):
+        async with self._observer.explaining("the cluster to finish the request"):
             return await self._until_answered(timeout_s)
 
     async def _until_answered(self, timeout_s: float) -> node_pb2.OperatorReply:

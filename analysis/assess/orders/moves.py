@@ -90,6 +90,12 @@ class SearchState(Value):
         return [vm for vm in self.waiting if vm.need is not Need.UNPLACED]
 
 
+def _migrated_vms(placement: Placement) -> dict[str, NodeId]:
+    """Return the host of each VM that has booted on another one, and so may use the features of an older processor."""
+    booted_on = placement.nodes.booted_on
+    return {name: host for name, host in placement.owners().items() if booted_on.get(name, host) != host}
+
+
 class Moves:
     """The states and moves of one placement and a sequence of losses.
 
@@ -105,6 +111,7 @@ class Moves:
         self.lost = lost_hosts(losses)
         self.survivors = [host for host in self._nodes.groups if host not in self.lost]
         self.processors_differ = processors_differ(tuple(self._nodes.hosts.values()))
+        self._migrated = _migrated_vms(placement) if self.processors_differ else {}
         self._host_widths = {host.processors for host in self._nodes.hosts.values()}
         self._floating = [alike[0] for alike in placement.floating]
         displaced: list[Role] = []
@@ -144,7 +151,8 @@ class Moves:
 
     def _constraints(self, role: Role) -> Hashable:
         """Return what links a VM to certain hosts or to other VMs."""
-        return role.possible, role.preferred, role.vm.iso_hosts, role.name in self._nodes.bonds and role.name
+        is_singular = role.name in self._nodes.bonds or role.name in self._migrated
+        return role.possible, role.preferred, role.vm.iso_hosts, is_singular and role.name
 
     def _traits(self, role: Role) -> Label:
         """Return what placement knows of a VM, apart from the names of VMs and hosts. The result can be sorted."""
@@ -360,7 +368,9 @@ class Moves:
             nodes = replace(state.nodes, booted_on={})
             migrates = vm.need is Need.DRAIN and vm.source != NO_NODE and not definition.resources
             if migrates and self.processors_differ:
-                nodes = replace(nodes, booted_on={definition.name: vm.source})
+                has_stayed = self._migrated.get(definition.name) == vm.source
+                booted_on = self._nodes.booted_on[definition.name] if has_stayed else vm.source
+                nodes = replace(nodes, booted_on={definition.name: booted_on})
                 nodes = nodes.for_move(leaving_by(definition.policy, self._properties))
             hosts = eligible(definition, NO_NODE, nodes, leave=False, ignore=SHARED_LIMITS)
             # Only the preference for the same site is documented, not that for the same rack.

@@ -2184,9 +2184,9 @@ class Calls(ABC):
         """Change the policy, the preferred owners or the possible owners of a VM or role, or several resources of a
         role.
 
-        The keys and values are the same as in a [[vm]] table of a lab file. The value "default" resets a key. Other
-        settings keep their values. failback_window_start and failback_window_end each set one end of the failback
-        window.
+        The keys are those for the policy and the owners in a [[vm]] table of a lab file. The value "default" resets
+        a key. Other settings keep their values. failback_window_start and failback_window_end each set one end of
+        the failback window.
 
         Each of `resources` is added or replaces the resource of its name. All change at once, as for `hvc set
         resource`.

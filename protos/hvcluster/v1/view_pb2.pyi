@@ -282,6 +282,7 @@ class GroupView(_message.Message):
     CURRENT_CHECKPOINT_FIELD_NUMBER: _builtins.int
     DISK_JOB_FIELD_NUMBER: _builtins.int
     LEFT_OFFLINE_FIELD_NUMBER: _builtins.int
+    BOOTED_ON_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     state: _builtins.str
     """One of: ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE, PENDING."""
@@ -305,6 +306,7 @@ class GroupView(_message.Message):
     saved: _builtins.bool
     current_checkpoint: _builtins.int
     left_offline: _builtins.bool
+    booted_on: _builtins.int
     @_builtins.property
     def preferred(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -355,10 +357,11 @@ class GroupView(_message.Message):
         current_checkpoint: _builtins.int = ...,
         disk_job: Global___DiskJobView | None = ...,
         left_offline: _builtins.bool = ...,
+        booted_on: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_disk_job", b"_disk_job", "_lun", b"_lun", "_problem", b"_problem", "_storage_move", b"_storage_move", "disk_job", b"disk_job", "lun", b"lun", "policy", b"policy", "problem", b"problem", "storage_move", b"storage_move"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_job", b"_disk_job", "_lun", b"_lun", "_problem", b"_problem", "_storage_move", b"_storage_move", "checkpoints", b"checkpoints", "clustered", b"clustered", "created", b"created", "current_checkpoint", b"current_checkpoint", "desired_online", b"desired_online", "disk_job", b"disk_job", "disks", b"disks", "drained_from", b"drained_from", "fencing_token", b"fencing_token", "left_offline", b"left_offline", "lun", b"lun", "migration", b"migration", "move_kind", b"move_kind", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "paused", b"paused", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "saved", b"saved", "served", b"served", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_job", b"_disk_job", "_lun", b"_lun", "_problem", b"_problem", "_storage_move", b"_storage_move", "booted_on", b"booted_on", "checkpoints", b"checkpoints", "clustered", b"clustered", "created", b"created", "current_checkpoint", b"current_checkpoint", "desired_online", b"desired_online", "disk_job", b"disk_job", "disks", b"disks", "drained_from", b"drained_from", "fencing_token", b"fencing_token", "left_offline", b"left_offline", "lun", b"lun", "migration", b"migration", "move_kind", b"move_kind", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "paused", b"paused", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "saved", b"saved", "served", b"served", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__disk_job: _TypeAlias = _typing.Literal["disk_job"]  # noqa: Y015
     _WhichOneofArgType__disk_job: _TypeAlias = _typing.Literal["_disk_job", b"_disk_job"]  # noqa: Y015

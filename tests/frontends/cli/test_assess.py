@@ -144,6 +144,23 @@ def test_running_lab_is_assessed_from_its_current_state(tmp_path: Path) -> None:
     assert found == {"H1": [], "H2": [], "H3": [("V1", "H2")]}
 
 
+def test_running_lab_is_assessed_with_the_processors_on_which_its_vms_booted(tmp_path: Path) -> None:
+    text = design_text(["", "processor_generation = 2"], ['owner = "H1"'], 'timing = "lab"')
+    (tmp_path / "lab.toml").write_text(text)
+    hvc = Hvc(tmp_path)
+    statuses = []
+    try:
+        assert hvc("up").returncode == Exit.OK
+        for kind in ("live", "turn-off"):
+            assert hvc("move", "V1", "--to", "H2", "--type", kind).returncode == Exit.OK
+            predicted = hvc("assess", "--only=drains", "--require=drains")
+            statuses.append((predicted.returncode, hvc("drain", "H2").returncode))
+            assert hvc("resume", "H2").returncode == Exit.OK
+    finally:
+        hvc("down", "--purge")
+    assert statuses == [(Exit.OK, Exit.OK), (Exit.FAILED, Exit.REFUSED)]
+
+
 def test_running_lab_is_assessed_with_its_vms_where_they_are_and_knows_its_guest_nodes(tmp_path: Path) -> None:
     text = (ROOT / "examples/labs/guest-cluster.toml").read_text()
     (tmp_path / "lab.toml").write_text(text.replace("[cluster]", '[cluster]\naccepted_failures = ["host APP-1"]'))
