@@ -333,7 +333,6 @@ def test_example_play_stops_safely_if_a_migration_from_the_second_node_fails_or_
 
 def test_example_module_drains_no_node_while_another_has_a_disconnected_adapter(tmp_path: Path) -> None:
     with running(Hvc(tmp_path)) as lab:
-        lab.run("move", "Web", "--to", "HV-1")
         lab.run("cut", "HV-2", "network")
         module = ("-M", str(EXAMPLES / "ansible" / "library"), "-m", "cluster_node", "-a", "state=drained timeout=3")
         done = ansible(lab.hvc, "ansible", lab.run("get", "inventory"), "HV-1", *module)

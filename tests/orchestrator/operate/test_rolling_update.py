@@ -209,7 +209,8 @@ def test_update_is_refused_while_no_client_reaches_a_host_that_has_no_vm(lab: La
 def test_update_restarts_no_host_if_a_link_is_cut_during_its_drain(lab: Lab) -> None:
     before = incarnations(lab)
     lab.hang_migrations("HV1")
-    with subprocess.Popen(command(lab, "HV1", "--max-retries-per-node", "0"), stdout=subprocess.PIPE) as process:
+    limits = ("--max-retries-per-node=0", "--max-failed-nodes=0")
+    with subprocess.Popen(command(lab, "HV1", *limits), stdout=subprocess.PIPE) as process:
         lab.wait_until(lambda _: lab.vm("Web").moving_to, "the migration of Web")
         lab.cut("HV3", links=["network"])
         lab.hang_migrations("HV1", hang=False)
@@ -230,7 +231,7 @@ def test_update_neither_retries_nor_restarts_if_a_vm_fails_on_its_target() -> No
     """
     with client_lab(textwrap.dedent(text)) as lab:
         before = incarnations(lab)
-        lab.degrade("N1", links=["array"], delay="3s", duration="14s")
+        lab.degrade("N1", links=["array"], delay="3s")
         assert update(lab, "N2") == (Exit.FAILED, "Failed", [("N2", "Failed", 1)])
         assert restarted_since(lab, before) == set()
 
