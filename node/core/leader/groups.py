@@ -313,7 +313,8 @@ class GroupPlanner:
             if not group.definition.policy.auto_failback or plan.goes_along(group):
                 continue
             target = self.failbacks.better_owner(group, nodes)
-            if target is not None and plan.lead(group, (target,)) is not None:
+            kind = failing_back_by(group.definition.policy, self._settings.now)
+            if target is not None and plan.lead(group, (target,), kind=kind) is not None:
                 plan.take(group, target)
                 commands.append(BeginMove(group.name, group.fencing_token, target, "failback"))
         return [command for command in plan.settle(commands) if isinstance(command, BeginMove)]
@@ -476,10 +477,10 @@ class GroupPlanner:
             return None
         home = self._database().members.get(group.home)
         found = self.failbacks.target(now, group, self._candidates, home)
-        if found is None or self._plan.lead(group, found[:1], FactCode.FAILBACK) is None:
+        kind = failing_back_by(group.definition.policy, self._settings.now)
+        if found is None or self._plan.lead(group, found[:1], FactCode.FAILBACK, kind) is None:
             return None
         self.failbacks.done(group)
-        kind = failing_back_by(group.definition.policy, self._settings.now)
         return BeginMove(group.name, group.fencing_token, *found, kind=kind, code=FactCode.FAILBACK)
 
     def _failed(self, now: Instant, group: Group, nodes: int) -> AssignGroup | None:

@@ -154,18 +154,21 @@ class Arrangement:
         """Return the running groups that must leave a group's owner with it, and that this plan may move."""
         return [other for other in self._movable(group, together=True) if other.owner == group.owner]
 
-    def lead(self, group: Group, targets: Sequence[NodeId], code: FactCode = FactCode.NONE) -> NodeId | None:
+    def lead(
+        self, group: Group, targets: Sequence[NodeId], code: FactCode = FactCode.NONE, kind: MoveKind = MoveKind.LIVE
+    ) -> NodeId | None:
         """Return the first of `targets` that a group can move to, alone or with the groups that must accompany it.
 
-        The moves of those groups get `code`.
+        The moves of those groups get `code`. `kind` is how the group itself moves.
         """
+        nodes = self.nodes.for_move(kind)
         for node in targets:
-            if obstacle(group.definition, node, self.nodes) is None:
+            if obstacle(group.definition, node, nodes) is None:
                 return node
         running = self._movable(group, together=True)
         if not running:
             return None
-        seekers = [Seeker(group.definition, open_targets(group.definition, targets, self.nodes))]
+        seekers = [Seeker(group.definition, open_targets(group.definition, targets, nodes))]
         seekers += [seeker(other, self.nodes) for other in running]
         found = self._search.find(seekers, self.nodes)
         if found is None:

@@ -109,6 +109,9 @@ class Bond(Value):
 Bonds: TypeAlias = Mapping[str, tuple[Bond, ...]]
 
 
+_KEEP_MEMORY: Final = (MoveKind.LIVE, MoveKind.QUICK)
+
+
 class Candidates(Value):
     """The leader's view of the nodes for placement. It includes placements that are planned but not yet committed."""
 
@@ -166,7 +169,12 @@ class Candidates(Value):
 
     def for_move(self, kind: MoveKind) -> Candidates:
         """Return the candidates for one kind of move. A VM that is shut down can boot on any processor."""
-        return self if kind in (MoveKind.LIVE, MoveKind.QUICK) else replace(self, booted_on={})
+        return self if kind in _KEEP_MEMORY else replace(self, booted_on={})
+
+    def for_moves(self, kinds: Mapping[str, MoveKind]) -> Candidates:
+        """Return the nodes as `for_move` does, for groups that each move in their own way."""
+        kept = {name: node for name, node in self.booted_on.items() if kinds[name] in _KEEP_MEMORY}
+        return replace(self, booted_on=kept)
 
     def name(self, node: NodeId) -> str:
         """Return a node's name for messages."""

@@ -126,7 +126,7 @@ def _resume(operation: op.Resume, cluster: Cluster) -> Decision:
         nodes, cause = cluster.candidates(*commands), f"failback: {member.name} was resumed"
         properties = cluster.properties
         kinds = {vm.name: failing_back_by(vm.policy, properties) for vm in database.definitions}
-        for linked in _moves_to(member.id, back, cause, database, nodes):
+        for linked in _moves_to(member.id, back, cause, database, nodes.for_moves(kinds)):
             returning = [replace(move, kind=kinds[move.group]) for move in linked]
             commands.append(_together(returning))
         commands += _offline_moves_to(member.id, back, cause, NO_NODE, nodes)
@@ -209,14 +209,15 @@ def _drain_to(cluster: Cluster, node: NodeId, target: NodeId, nodes: Candidates)
     """
     database, properties = cluster.database, cluster.properties
     cause, owned = f"{nodes.name(node)} is being drained to {nodes.name(target)}", database.owned_by(node)
-    for linked in _moves_to(target, owned, cause, database, nodes):
+    kinds = {vm.name: leaving_by(vm.policy, properties) for vm in database.definitions}
+    for linked in _moves_to(target, owned, cause, database, nodes.for_moves(kinds)):
         mates = [database.groups[move.group] for move in linked]
         yield _together(
             [
                 replace(
                     move,
                     home=node if mate.owner == node else NO_NODE,
-                    kind=leaving_by(mate.definition.policy, properties),
+                    kind=kinds[mate.name],
                 )
                 for move, mate in zip(linked, mates, strict=True)
             ]

@@ -181,7 +181,10 @@ def _require_spare(snapshot: Snapshot, name: str) -> None:
         return
     down = ", ".join(down_nodes(snapshot))
     text = f"a restart of {name} would endanger quorum" + (f" (down: {down})" if down else "")
-    remedy = "start the nodes that are down, or add a witness" if down else "add a witness, or give more nodes a vote"
+    remedies = ["start the nodes that are down" if down else "give more nodes a vote"]
+    if not snapshot.definition.has_witness:
+        remedies.append("add a witness")
+    remedy = ", or ".join(remedies)
     raise _UpdateStopped(Exit.REFUSED, text, remedy, code="quorum")
 
 

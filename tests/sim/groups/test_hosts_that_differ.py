@@ -1,13 +1,13 @@
 """Moves and failovers between hosts with different processors, switches and local files."""
 
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 
 from model import operations as op
 from model.cluster.hardware import incompatibilities
 from model.cluster.policy import Policy, RestartAction
-from model.cluster.vocabulary import GroupState, NodeId
+from model.cluster.vocabulary import GroupState, MoveKind, NodeId
 from model.history.facts import FactKind
 from model.scenario.actions import Submit
 from model.scenario.faults import CutLinks
@@ -233,3 +233,28 @@ def test_failed_drain_gives_the_reason_of_each_vm() -> None:
     text = send_request(world, op.Pause("HyperV-1", drain=True)).text
     assert "D1: could not find Ethernet switch" in text
     assert "D2: attachment" in text
+
+
+def two_vendors(kind: MoveKind, *, auto_failback: bool = False) -> CheckedWorld:
+    """Start a lab in which the VM of HyperV-1 keeps its memory only on HyperV-2."""
+    cluster = Plan(nodes=3, vms=1, profile="ws2022").definition()
+    *alike, other = cluster.nodes
+    policy = Policy(default_move_type=kind, auto_failback=auto_failback)
+    group = replace(cluster.groups[0], owner=ONE, policy=policy)
+    nodes = (*alike, replace(other, processor_vendor="amd"))
+    world = CheckedWorld(replace(cluster, nodes=nodes, groups=(group,)), 1)
+    world.start()
+    wait(world, 30)
+    return world
+
+
+@pytest.mark.parametrize("failback", ["immediate", "policy"])
+@pytest.mark.parametrize(("kind", "target"), [(MoveKind.SHUTDOWN, 3), (MoveKind.TURN_OFF, 3), (MoveKind.QUICK, 2)])
+def test_vm_that_moves_while_off_drains_to_another_processor_and_fails_back(
+    kind: MoveKind, target: int, failback: Literal["immediate", "policy"]
+) -> None:
+    world = two_vendors(kind, auto_failback=failback == "policy")
+    assert send_request(world, op.Pause("HyperV-1", drain=True, to="HyperV-3"), seconds=30).ok
+    assert state(world) == (GroupState.ONLINE, target)
+    assert send_request(world, op.Resume("HyperV-1", failback), seconds=30).ok
+    assert state(world) == (GroupState.ONLINE, ONE)
