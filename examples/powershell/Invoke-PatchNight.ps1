@@ -25,6 +25,13 @@ function Assert-OthersUp($Node) {
     if ($missing) { throw "$($missing.Name -join ', ') is not up" }
 }
 
+function Assert-Drained($Node) {
+    if ($Node.DrainStatus -ne 'Completed') { throw 'the node is no longer drained' }
+    # A drain leaves the VMs without a cluster role where they are.
+    $left = Get-VM -ComputerName $Node.Name | Where-Object State -notin 'Off', 'Saved'
+    if ($left) { throw "a restart would stop $($left.Name -join ', ')" }
+}
+
 function Wait-Until([string] $What, [scriptblock] $Condition) {
     $deadline = (Get-Date).AddSeconds($TimeoutSeconds)
     while (-not (& $Condition)) {
@@ -109,9 +116,7 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         $null = $node | Suspend-ClusterNode -Drain
         Wait-Until 'the drain' { $node.DrainStatus -ne 'InProgress' }
         if ($node.DrainStatus -ne 'Completed') { throw 'the drain failed' }
-        # A drain leaves the VMs without a cluster role where they are.
-        $left = Get-VM -ComputerName $node.Name | Where-Object State -notin 'Off', 'Saved'
-        if ($left) { throw "a restart would stop $($left.Name -join ', ')" }
+        Assert-Drained $node
         "$node is drained"
         & $Install $node.Name
         Assert-OthersUp $node
@@ -121,6 +126,8 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
             -not (Get-ClusterSharedVolume | Where-Object { $_.State -eq 'Online' -and $_.OwnerNode -eq $node })
         }
         if (-not (Test-QuorumWithout $node)) { throw 'a restart would endanger quorum' }
+        # Another operator may have resumed the node, or started a VM, during the installation.
+        Assert-Drained $node
         Restart-Computer -ComputerName $node.Name -Force -Wait -Timeout $TimeoutSeconds
         Wait-Until "$node to join" { $node.State -eq 'Paused' }
         Wait-StorageAndNetwork

@@ -92,15 +92,17 @@ switch ($module.Params.state) {
         if ($module.Result.changed) { $null = $node | Suspend-ClusterNode -Drain }
         Wait-Until "the drain of $node" { $node.DrainStatus -ne 'InProgress' }
         if ($node.DrainStatus -ne 'Completed') { $module.FailJson("The drain of $node failed.") }
-        # A drain leaves the VMs without a cluster role where they are.
-        $left = Get-VM | Where-Object State -notin 'Off', 'Saved'
-        if ($left) { $module.FailJson("A restart of $node would stop $($left.Name -join ', ').") }
         Wait-StorageAndNetwork
         # A volume returns to a paused node if no other node reaches its disk.
         Wait-Until 'the volumes to leave' {
             -not (Get-ClusterSharedVolume | Where-Object { $_.State -eq 'Online' -and $_.OwnerNode -eq $node })
         }
         if (-not (Test-QuorumWithout $node)) { $module.FailJson("A restart of $node would endanger quorum.") }
+        # These checks come last, because another operator may have acted during the waits.
+        if ($node.DrainStatus -ne 'Completed') { $module.FailJson("$node is no longer drained.") }
+        # A drain leaves the VMs without a cluster role where they are.
+        $left = Get-VM | Where-Object State -notin 'Off', 'Saved'
+        if ($left) { $module.FailJson("A restart of $node would stop $($left.Name -join ', ').") }
     }
     'up' {
         if ($node.State -eq 'Paused') {

@@ -149,6 +149,23 @@ def test_example_restarts_no_host_on_which_a_vm_without_a_role_runs(lab: Lab) ->
 
 
 @pytest.mark.needs("docker")
+@pytest.mark.parametrize(
+    ("action", "reason"),
+    [("Start-VM Solo -ComputerName HV1", "a restart would stop Solo"), ("Resume-ClusterNode HV1", "no longer drained")],
+)
+def test_example_restarts_no_host_that_was_put_to_use_during_the_installation(
+    lab: Lab, action: str, reason: str
+) -> None:
+    add = [find_hvc(), "add", "vm", "Solo", "--no-role", "--no-start", "--node", "HV1", "--set", "Memory.Startup=64MB"]
+    subprocess.run([*add, "--state", str(lab.state_dir)], timeout=120, check=True)
+    before = incarnations(lab)
+    with sandboxed(lab, "HV3", "-Command", f"{SCRIPT} -Install {{ $null = {action} }}") as process:
+        output, _ = process.communicate(timeout=120)
+    assert (process.returncode, output.endswith(f"{reason}\n")) == (1, True), output
+    assert restarted_since(lab, before) == set()
+
+
+@pytest.mark.needs("docker")
 @pytest.mark.parametrize(("nodes", "dynamic", "restarted"), [(2, 0, set()), (2, 1, {"HV1"}), (3, 0, {"HV1", "HV3"})])
 def test_example_restarts_only_hosts_whose_vote_can_be_spared(nodes: int, dynamic: int, restarted: set[str]) -> None:
     with patch_lab(nodes, "" if dynamic else "dynamic_quorum = false\ndynamic_witness = false") as lab:
