@@ -35,7 +35,7 @@ hvc help Suspend-ClusterNode
   `-Destination` or `-ReportName` to keep a log or report.
 
 A cmdlet behaves as it does in Windows Server, even where the `hvc` command is safer. For example, `hvc drain` waits
-until the node is empty, but `Suspend-ClusterNode -Drain` returns immediately unless you add `-Wait`.
+until the VMs run elsewhere, but `Suspend-ClusterNode -Drain` returns immediately unless you add `-Wait`.
 
 A parameter that is *refused* makes the cmdlet fail. One that is *ignored* does not. Both appear in the session's
 [closing warning](../how-to/powershell.md#what-is-not-emulated), as do the cmdlets and properties that are not emulated.

@@ -290,7 +290,7 @@ class Lab(Connection):
         return self.status()
 
     def drain(self, name: str, *, force: bool = False, to: str | None = None) -> ActionResult:
-        """Pause a node and wait until its VMs have moved away. Undo it with `resume`.
+        """Pause a node and wait until its VMs are online on other nodes. Undo it with `resume`.
 
         Args:
             name: A node's name (case-insensitive) or id.

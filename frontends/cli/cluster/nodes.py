@@ -47,9 +47,9 @@ def drain(
 ) -> None:
     """Pause a node and move its VMs to other nodes.
 
-    A paused node keeps its vote, but accepts no VMs until you run `hvc resume`. The command returns when the node
-    has no clustered VM left; --wait sets a time limit. (Suspend-ClusterNode returns immediately unless you pass
-    -Wait.)
+    A paused node keeps its vote, but accepts no VMs until you run `hvc resume`. The command returns when the node's
+    clustered VMs are online elsewhere, and fails if one of them does not move or does not come online. --wait sets a
+    time limit. (Suspend-ClusterNode returns immediately unless you pass -Wait.)
 
     \b
     hvc drain HyperV-2
