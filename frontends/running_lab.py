@@ -105,7 +105,7 @@ def running_lab(
     }
     # A group that waits for a node stays offline until the faults are in place, so that it displaces no other.
     requests = [Submit(op.Offline(name, "group")) for name in groups if name not in placed]
-    manual = (name for name, group in groups.items() if group.policy.priority is Priority.NO_AUTO_START)
+    manual = [name for name, group in groups.items() if group.policy.priority is Priority.NO_AUTO_START]
     requests += [Submit(op.Online(name, "group")) for name in manual if name in placed]
     is_disk_only = best.mode == "DiskOnly"
     if cluster.has_witness and (is_disk_only or not best.witness):
@@ -126,7 +126,7 @@ def running_lab(
     leader = snapshot.node_name(best.leader)
     running = frozenset(placed - offline)
     start = StartState(tuple(requests), leader, faults, without_vote, running=running, given_up=given_up)
-    start = replace(start, booted_on=tuple(_booted_elsewhere(current, best, running)))
+    start = replace(start, booted_on=tuple(_booted_elsewhere(current, best, running)), manual=frozenset(manual))
     doubt = _witness_doubt(cluster, lab, guest_clusters)
     return lab, replace(start, witness_doubt=doubt, has_unmodelled_faults=bool(lab.unknowns))
 

@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-from model.scenario.actions import Action
+from model import operations as op
+from model.scenario.actions import Action, Submit
 
 from .result import DownReason, VmFate, VmResult
 
@@ -21,6 +22,7 @@ class StartState:
             break a soft affinity rule, and a new rule moves no group.
         booted_on: Those of the `running` VMs that have migrated from an older processor, and the host of that boot.
         given_up: The groups that have failed, and that the cluster does not restart. `requests` keep them offline.
+        manual: The groups with the priority No Auto Start. `requests` start or stop them, and neither is a fault.
         witness_doubt: Why the real witness may have no vote to give, for a reason outside this cluster, or "".
         has_unmodelled_faults: Whether something hangs or is stalled, which `faults` cannot reproduce.
     """
@@ -33,13 +35,16 @@ class StartState:
     running: frozenset[str] = frozenset()
     booted_on: tuple[tuple[str, str], ...] = ()
     given_up: tuple[str, ...] = ()
+    manual: frozenset[str] = frozenset()
     witness_doubt: str = ""
     has_unmodelled_faults: bool = False
 
     @property
     def degraded(self) -> bool:
         """True if anything is down, offline, disconnected, hung or stalled."""
-        return bool(self.requests or self.faults or self.has_unmodelled_faults)
+        intended = [Submit(kind(name, "group")) for name in self.manual for kind in (op.Online, op.Offline)]
+        has_changes = any(request not in intended for request in self.requests)
+        return has_changes or bool(self.faults or self.given_up or self.has_unmodelled_faults)
 
 
 def given_up_groups(start: StartState | None) -> tuple[VmResult, ...]:

@@ -13,6 +13,7 @@ from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.operations.cluster import require_cluster
 from model.status.view import GroupView
+from model.values import replace
 from orchestrator.driver.driver import Driver, LabMember, StartMode, member
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import REQUEST_S, Observer
@@ -26,6 +27,8 @@ from orchestrator.operate.requests import OutgoingRequest, send
 from orchestrator.operate.steps import Caller, run
 from orchestrator.operate.vms.groups import until_core_group_rests
 
+from . import drain_report
+
 HANDOVER_S: Final = 30.0
 """How long an evicted node of a secure lab keeps its access, at most, to hand over its vote and its leadership."""
 MIN_CORE_MOVE_S: Final = 3.0
@@ -34,21 +37,24 @@ MIN_CORE_MOVE_S: Final = 3.0
 
 @run.register
 async def _pause(operation: op.Pause, caller: Caller) -> OperationResult:
-    text = await OutgoingRequest(caller.observer, operation).within(
-        caller.wait_s, math.inf if operation.drain else REQUEST_S
-    )
-    node = await member(caller.observer.driver, operation.name, ProcessRole.NODE)
+    observer = caller.observer
+    node = await member(observer.driver, operation.name, ProcessRole.NODE)
+    roles = drain_report.online_roles(await observer.poll(), node.node) if operation.drain else []
+    async with drain_report.reporting_progress(caller, node.node, roles):
+        request = OutgoingRequest(observer, operation)
+        text = await request.within(caller.wait_s, math.inf if operation.drain else REQUEST_S)
     if text is None:
         return continuing(f"{node.name} is paused and draining; keep it running until `hvc status` shows it as drained")
     if not operation.drain:
         return OperationResult(text)
+    warnings = drain_report.harm(await observer.poll(), roles)
     view = await until_core_group_rests(caller)
     if view is None:
-        return continuing(f"{text}; {CORE_GROUP} is still moving")
+        return replace(continuing(f"{text}; {CORE_GROUP} is still moving"), warnings=tuple(warnings))
     if view.core.owner == node.node and not await _core_group_leaves(caller, node.node):
-        warning = f"{node.name} keeps {CORE_GROUP}, because no other node took over; see `hvc why '{CORE_GROUP}'`"
-        return OperationResult(text, warnings=(warning,))
-    return OperationResult(text)
+        remedy = f"see `hvc why '{CORE_GROUP}'`"
+        warnings.append(f"{node.name} keeps {CORE_GROUP}, because no other node took over; {remedy}")
+    return OperationResult(text, warnings=tuple(warnings))
 
 
 async def _core_group_leaves(caller: Caller, drained: NodeId) -> bool:
@@ -106,15 +112,11 @@ async def _failback(
         return snapshot.is_settled and not any(map(busy, snapshot.groups))
 
     def has_ended(snapshot: Snapshot) -> bool:
-        arrived.update(row.name for row in snapshot.groups if row.owner == node and _is_online(row))
+        arrived.update(row.name for row in snapshot.groups if row.owner == node and drain_report.is_online(row))
         return settled(snapshot) or loop.time() >= end
 
     snapshot = await observer.until(has_ended, "the failback", math.inf, needs_quorum=True)
     return snapshot if settled(snapshot) else None, arrived
-
-
-def _is_online(row: GroupView) -> bool:
-    return row.state in (GroupState.ONLINE, GroupState.PARTIAL_ONLINE)
 
 
 @run.register
@@ -130,7 +132,7 @@ async def _resume(operation: op.Resume, caller: Caller) -> OperationResult:
     if snapshot is None:
         return continuing(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
     states = {row.name: row for row in map(snapshot.group, drained) if row is not None}
-    back = [name for name, row in states.items() if name in arrived and _is_online(row)]
+    back = [name for name, row in states.items() if name in arrived and drain_report.is_online(row)]
     # A group that waits, as for its group set, is moved without being started.
     waited = {row.name for row in rows if row.state is GroupState.OFFLINE}
     waiting_here = {row.name for row in states.values() if row.owner == found.node and row.state is GroupState.OFFLINE}

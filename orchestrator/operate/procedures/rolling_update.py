@@ -393,7 +393,7 @@ class RollingUpdate:
     async def _drain_and_restart(self, node: NodeDefinition) -> None:
         observer = self._observer
         try:
-            await perform(observer, op.Pause(node.name, drain=True))
+            await perform(observer, op.Pause(node.name, drain=True), progress=self._progress)
         except Failure as error:
             if error.code == "draining":
                 raise _UpdateStopped(error.status, error.text, error.remedy, code=error.code) from None
@@ -441,6 +441,8 @@ class RollingUpdate:
         parts = [error.text, *(f"{node.name} failed: {node.error}" for node in failed)]
         if skipped := self.record.names(NodeUpdateStatus.WAITING):
             parts.append(f"not updated: {', '.join(skipped)}")
+        elif len(self.record.names(NodeUpdateStatus.SUCCEEDED)) == len(self._nodes):
+            parts.append("every node had been updated by then")
         text = "; ".join(parts)
         self._store(self.record.ended(status, text, error.reported_code))
         return error.reworded(text, error.remedy or _REMEDY)

@@ -72,6 +72,33 @@ def test_drain_honours_its_target_and_resume_does_not_fail_back(lab: Lab) -> Non
     assert lab.healthy()["owner"] == target
 
 
+@pytest.mark.parametrize(
+    ("settings", "state", "warning"),
+    [("", "ONLINE", "was turned off and has booted"), ('possible_owners = ["HyperV-1"]', "OFFLINE", "`hvc online D1`")],
+    ids=["boots elsewhere", "stays off"],
+)
+def test_forced_drain_names_the_vm_that_it_turns_off(tmp_path: Path, settings: str, state: str, warning: str) -> None:
+    with running(Lab(Hvc(tmp_path), "FORCED", LAB.format(name="FORCED") + settings)) as lab:
+        lab.healthy()
+        lab.ok("break", "migration", "HyperV-1")
+        (printed,) = json.loads(lab.ok("drain", "HyperV-1", "--force", "--json"))["warnings"]
+        assert (printed.startswith("D1 "), warning in printed, lab.d1()["state"]) == (True, True, state)
+
+
+def test_long_drain_names_the_vm_that_it_waits_for(lab: Lab) -> None:
+    """The save and the restore of D1 take 8 s together."""
+    done = lab.run("drain", lab.healthy()["owner"], "--json")
+    assert (done.returncode, json.loads(done.stdout)["warnings"]) == (Exit.OK, [])
+    assert "waiting for D1" in done.stderr
+
+
+def test_vm_that_starts_only_by_hand_does_not_prevent_advice(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "MANUAL", LAB.format(name="MANUAL") + 'priority = "no-auto-start"')) as lab:
+        for command in ("online", "offline"):
+            lab.ok(command, "D1")
+            assert "advice" in json.loads(lab.run("assess", "--json").stdout)
+
+
 def test_heal_all_wait_and_why_after_a_node_is_cut_off(lab: Lab) -> None:
     owner = lab.healthy()["owner"]
     lab.ok("cut", owner, "bus", "peers")

@@ -1,0 +1,73 @@
+"""What an operator is told about a drain: the VMs that it waits for, and those that it has harmed."""
+
+import asyncio
+import contextlib
+import shlex
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from model.cluster.vocabulary import GroupState, MoveKind, NodeId
+from model.errors import Failure
+from model.formats.wording import listed
+from model.status.view import GroupView
+from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.steps import Caller
+
+PROGRESS_S: Final = 5.0
+"""How often a drain is looked at. One that ends sooner reports no progress."""
+
+
+def online_roles(snapshot: Snapshot, node: NodeId) -> list[str]:
+    """Return the clustered groups that are online on a node."""
+    return [row.name for row in snapshot.groups if row.owner == node and row.clustered and is_online(row)]
+
+
+def is_online(row: GroupView) -> bool:
+    """Return True if a group is at least partially online."""
+    return row.state in (GroupState.ONLINE, GroupState.PARTIAL_ONLINE)
+
+
+@contextlib.asynccontextmanager
+async def reporting_progress(caller: Caller, node: NodeId, roles: Sequence[str]) -> AsyncIterator[None]:
+    """Report which of a node's `roles` its drain is waiting for, whenever that has changed."""
+
+    async def report() -> None:
+        reported = ""
+        while True:
+            await asyncio.sleep(PROGRESS_S)
+            with contextlib.suppress(Failure):  # the request itself reports what goes wrong
+                waiting = _describe_wait(await caller.observer.poll(), node, roles)
+                if waiting and waiting != reported:
+                    caller.progress(waiting)
+                    reported = waiting
+
+    reporter = asyncio.create_task(report(), name="progress")
+    try:
+        yield
+    finally:
+        reporter.cancel()
+        await asyncio.wait((reporter,))
+
+
+def _describe_wait(snapshot: Snapshot, node: NodeId, roles: Sequence[str]) -> str:
+    rows = [row for row in map(snapshot.group, roles) if row is not None and row.desired_online]
+    parts = []
+    if leaving := [row.name for row in rows if row.owner == node]:
+        parts.append(f"for {listed(leaving)} to leave")
+    if starting := [row.name for row in rows if row.owner != node and not is_online(row)]:
+        parts.append(f"for {listed(starting)} to come online")
+    return f"{snapshot.node_name(node)}: waiting {', and '.join(parts)}" if parts else ""
+
+
+def harm(snapshot: Snapshot, roles: Sequence[str]) -> list[str]:
+    """Describe those of the `roles` of a drained node that were turned off, or that do not run now."""
+    texts = []
+    for row in filter(None, map(snapshot.group, roles)):
+        name, owner = shlex.quote(row.name), snapshot.node_name(row.owner)
+        if not row.desired_online:
+            texts.append(f"{row.name} is offline on {owner}, and stays so until `hvc online {name}`")
+        elif snapshot.is_paused_critical(row):
+            texts.append(f"{row.name} is Paused-Critical on {owner}; see `hvc why {name}`")
+        elif row.move_kind is MoveKind.TURN_OFF and row.policy.default_move_type is not MoveKind.TURN_OFF:
+            texts.append(f"{row.name} did not migrate, so it was turned off and has booted on {owner}")
+    return texts
