@@ -57,7 +57,7 @@ CODES: Final = {
     "under-attack": "A chaos run or a scenario has claimed the lab.",
     "failed": "The operation was accepted but did not have the intended result, or a check failed.",
     "cancelled": "The storage migration was cancelled.",
-    "arrival-failed": "The node is paused, but a group that has left it did not come online on its target.",
+    "arrival-failed": "The node is paused, but one of its groups went down, there or on its target.",
     "drain-failed": "The node is paused, but some of its groups could not move.",
     "io-error": "The storage migration failed.",
     "stayed": "The live migration failed or was cancelled. The VM still runs on its owner.",

@@ -48,8 +48,9 @@ def drain(
     """Pause a node and move its VMs to other nodes.
 
     A paused node keeps its vote, but accepts no VMs until you run `hvc resume`. The command returns when the node's
-    clustered VMs are online elsewhere, and fails if one of them does not move or does not come online. --wait sets a
-    time limit. (Suspend-ClusterNode returns immediately unless you pass -Wait.)
+    clustered VMs are online elsewhere, and fails if one of them goes down or does not come online. It also fails if
+    one does not move, unless you pass --force. --wait sets a time limit. (Suspend-ClusterNode returns immediately
+    unless you pass -Wait.)
 
     \b
     hvc drain HyperV-2

@@ -306,7 +306,10 @@ class Database:
             group = replace(group, definition=unclustered.on_host(group.definition, group.owner))
         before = self.groups[group.name]
         if before.starts_away and (why := before.why_start_failed(group)):
-            self._note_failed_arrival(before, why)
+            self._note_failed_arrival(before.home, self.describe_arrival(before, why))
+        if before.goes_down(group):
+            why = group.reason or group.cause
+            self._note_failed_arrival(before.owner, f"{group.name} went down before it had moved: {why}")
         self.group_index.remove(before)
         self.group_index.add(group)
         self.groups[group.name] = group
@@ -672,10 +675,10 @@ class Database:
         target = self.members[group.moving_to or group.owner]
         return f"{group.name} did not come online on {target.name}: {why}"
 
-    def _note_failed_arrival(self, group: Group, why: str) -> None:
-        member = self.members.get(group.home)
+    def _note_failed_arrival(self, drained: NodeId, description: str) -> None:
+        member = self.members.get(drained)
         if member is not None and member.drain is DrainStatus.IN_PROGRESS and not member.failed_arrival:
-            self.members[member.id] = replace(member, failed_arrival=self.describe_arrival(group, why))
+            self.members[member.id] = replace(member, failed_arrival=description)
 
     def _end_drain(self, command: EndDrain) -> bool:
         member = self.members.get(command.node)

@@ -91,7 +91,7 @@ class Member(Value):
         bare: There is no cluster, or it was created without this host, which has not been added since.
         retiring: The host is outside the cluster, and is forgotten once it has left.
         migrations_hang: An injected fault stops the node's outgoing live migrations, until this incarnation ends.
-        failed_arrival: Describes the first group that the latest drain has moved, and that failed on its target.
+        failed_arrival: Describes the first group that went down during the latest drain, here or on its target.
     """
 
     id: NodeId
@@ -285,6 +285,11 @@ class Group(Value):
         if after.fencing_token != self.fencing_token:
             return after.cause or after.reason
         return "" if after.runs else after.reason or after.cause
+
+    def goes_down(self, after: Group) -> bool:
+        """Return True if a clustered group that should run stops running, other than for a move."""
+        is_wanted = self.definition.clustered and self.runs and self.desired
+        return is_wanted and not (after.runs or after.arrives)
 
     @property
     def cannot_start(self) -> bool:

@@ -177,7 +177,7 @@ def _drain_result(wait: DrainEnds, cluster: Cluster) -> Outcome | None:
         case DrainStatus.FAILED if member.failed_arrival:
             stuck = f"; {left} could not move" if left else ""
             text = f"{member.failed_arrival}{stuck}; {left_paused(member.name)}"
-            return failed(text, "arrival-failed", remedy="see `hvc log`, repair the target, and drain again")
+            return failed(text, "arrival-failed", remedy="see `hvc log`, repair the cause, and drain again")
         case DrainStatus.FAILED if stalled := cluster.database.stalled_volumes(member.id):
             text = f"{describe_stall(member.name, stalled)}; {left_paused(member.name)}"
             return failed(text, "drain-failed", remedy=stall_remedy(stalled[0].name, member.name))

@@ -384,7 +384,7 @@ class RollingUpdate:
                 await self._drain_and_restart(node)
                 return
             except Failure as error:
-                # After a failed arrival the node is empty, so another drain would succeed and hide the outage.
+                # A role has gone down and left the node, so another drain would succeed and hide the outage.
                 if attempt == attempts or isinstance(error, _UpdateStopped) or error.code == "arrival-failed":
                     raise
                 self._progress(f"{node.name}: attempt {attempt} of {attempts} failed: {error.text}")

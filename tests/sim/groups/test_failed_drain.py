@@ -3,11 +3,11 @@
 import pytest
 
 from model import operations as op
-from model.cluster.policy import Policy
+from model.cluster.policy import Policy, RestartAction
 from model.cluster.vocabulary import DrainStatus, MoveKind, NodeId
 from model.history.facts import Fact, FactKind
 from model.scenario.actions import Submit
-from model.scenario.faults import CutLinks, DegradeLinks, Fault, KillProcess
+from model.scenario.faults import BreakVm, CutLinks, DegradeLinks, Fault, KillProcess
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
@@ -178,3 +178,30 @@ def test_drain_fails_if_the_target_dies_or_never_learns_of_the_vm(fault: Fault, 
     facts = quick_drain_with(fault, once_assigned=once_assigned)
     [end] = [fact for fact in facts if fact.kind is not FactKind.VM_ONLINE]
     assert (end.kind, "D1 did not come online on HyperV-2" in end.reason) == (FactKind.DRAIN_FAILED, True)
+
+
+@pytest.mark.parametrize("priority", ["medium", "no-auto-start"])
+@pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.QUICK])
+def test_drain_fails_if_its_host_dies_before_the_vm_has_left(kind: MoveKind, priority: str) -> None:
+    world = lab(Policy(default_move_type=kind), active_mb=512)
+    assert send_request(world, op.SetGroup("D1", {"priority": priority}), seconds=1).ok
+    assert drain_end_after(world, KillProcess("HyperV-3")).kind is FactKind.DRAIN_FAILED
+
+
+@pytest.mark.parametrize("action", [RestartAction.DONT_RESTART, RestartAction.RESTART_NOTIFY])
+def test_drain_fails_if_the_vm_crashes_during_its_migration(action: RestartAction) -> None:
+    world = lab(Policy(restart_action=action), active_mb=512)
+    end = drain_end_after(world, BreakVm("D1", "crash"))
+    assert (end.kind, end.reason.startswith("D1 went down")) == (FactKind.DRAIN_FAILED, True), end.reason
+    assert send_request(world, DRAIN, seconds=30).ok
+
+
+def drain_end_after(world: CheckedWorld, fault: Fault) -> Fact:
+    """Begin a drain, inject a fault at once, and return the fact with which the drain ends."""
+    began = world.now
+    FaultInjector(world).inject(Submit(DRAIN))
+    wait(world, 0.1)
+    FaultInjector(world).inject(fault)
+    wait(world, 400)
+    [end] = [fact for fact in since(world, began) if fact.kind in (FactKind.DRAIN_COMPLETED, FactKind.DRAIN_FAILED)]
+    return end
