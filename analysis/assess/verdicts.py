@@ -117,9 +117,12 @@ def _result_of_run(case: FailureCase, run: ConditionRun) -> CaseResult:
         found = CaseResult.of(case, outcomes[-1:] if run.misplaced else outcomes)
         return replace(found, not_assessed=tuple(failed_starts(run.placement, run.losses)))
     wrong = _outcome_of(run, bad)
+    # `own` is no example of a good order if it omits a VM that never started, or that was paused before the failure.
+    lost = (vm.name for vm in wrong.vms if vm.fate in (VmFate.DOWN, VmFate.STRANDED))
+    omits_vm = bool(run.placement.floating) or not set(lost) <= set(own.serving)
     try:
-        if own.survives and good_order(run.placement, run.losses) is None and run.placement.floating:
-            return CaseResult(case, (replace(wrong, bad_order=()),))  # `own` omits a VM that never started
+        if own.survives and omits_vm and good_order(run.placement, run.losses) is None:
+            return CaseResult(case, (replace(wrong, bad_order=()),))
     except TooManyOrders:
         return CaseResult(case, (wrong,), not_assessed=unknown or (NO_GOOD_ORDER,))
     return CaseResult.of(case, [wrong, *outcomes])

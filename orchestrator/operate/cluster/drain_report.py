@@ -17,9 +17,9 @@ PROGRESS_S: Final = 5.0
 """How often a drain is looked at. One that ends sooner reports no progress."""
 
 
-def online_roles(snapshot: Snapshot, node: NodeId) -> list[str]:
+def online_roles(snapshot: Snapshot, node: NodeId) -> list[GroupView]:
     """Return the clustered groups that are online on a node."""
-    return [row.name for row in snapshot.groups if row.owner == node and row.clustered and is_online(row)]
+    return [row for row in snapshot.groups if row.owner == node and row.clustered and is_online(row)]
 
 
 def is_online(row: GroupView) -> bool:
@@ -28,7 +28,7 @@ def is_online(row: GroupView) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def reporting_progress(caller: Caller, node: NodeId, roles: Sequence[str]) -> AsyncIterator[None]:
+async def reporting_progress(caller: Caller, node: NodeId, roles: Sequence[GroupView]) -> AsyncIterator[None]:
     """Report which of a node's `roles` its drain is waiting for, whenever that has changed."""
 
     async def report() -> None:
@@ -49,8 +49,9 @@ async def reporting_progress(caller: Caller, node: NodeId, roles: Sequence[str])
         await asyncio.wait((reporter,))
 
 
-def _describe_wait(snapshot: Snapshot, node: NodeId, roles: Sequence[str]) -> str:
-    rows = [row for row in map(snapshot.group, roles) if row is not None and row.desired_online]
+def _describe_wait(snapshot: Snapshot, node: NodeId, roles: Sequence[GroupView]) -> str:
+    found = (snapshot.group(role.name) for role in roles)
+    rows = [row for row in found if row is not None and row.desired_online]
     parts = []
     if leaving := [row.name for row in rows if row.owner == node]:
         parts.append(f"for {listed(leaving)} to leave")
@@ -59,10 +60,13 @@ def _describe_wait(snapshot: Snapshot, node: NodeId, roles: Sequence[str]) -> st
     return f"{snapshot.node_name(node)}: waiting {', and '.join(parts)}" if parts else ""
 
 
-def harm(snapshot: Snapshot, roles: Sequence[str]) -> list[str]:
-    """Describe those of the `roles` of a drained node that were turned off, or that do not run now."""
+def harm(snapshot: Snapshot, roles: Sequence[GroupView]) -> list[str]:
+    """Describe what a drain has done to a node's `roles` besides moving them. `roles` are as they were before it."""
     texts = []
-    for row in filter(None, map(snapshot.group, roles)):
+    for before in roles:
+        row = snapshot.group(before.name)
+        if row is None:
+            continue
         name, owner = shlex.quote(row.name), snapshot.node_name(row.owner)
         if not row.desired_online:
             texts.append(f"{row.name} is offline on {owner}, and stays so until `hvc online {name}`")
@@ -70,4 +74,6 @@ def harm(snapshot: Snapshot, roles: Sequence[str]) -> list[str]:
             texts.append(f"{row.name} is Paused-Critical on {owner}; see `hvc why {name}`")
         elif row.move_kind is MoveKind.TURN_OFF and row.policy.default_move_type is not MoveKind.TURN_OFF:
             texts.append(f"{row.name} did not migrate, so it was turned off and has booted on {owner}")
+        elif before.paused and not row.paused:
+            texts.append(f"{row.name} was paused, and runs on {owner}; only a live migration keeps a VM paused")
     return texts

@@ -9,7 +9,9 @@ from analysis.assess.engine import assess
 from analysis.assess.result import PairOrder, Verdict, VmFate
 from analysis.assess.simulation import simulate
 from analysis.assess.start_state import StartState
+from model import operations as op
 from model.lab.lab_file import load
+from model.scenario.actions import Submit
 from model.scenario.faults import KillProcess
 from tests.analysis.assess.designs import DISK, SHARE, case, design, reasons, result_of
 
@@ -33,6 +35,14 @@ def test_vm_with_one_possible_owner_stays_down() -> None:
     outcome = result_of(design(["", "", ""], ['possible = ["H1"]', 'owner = "H1"']), "host H1").worst
     assert reasons(outcome) == {"V1": "possible_owners"}
     assert [(vm.name, vm.source, vm.host) for vm in outcome.with_fate(VmFate.RESTARTED)] == [("V2", "H1", "H2")]
+
+
+@pytest.mark.parametrize("failure", ["host H1", "drain H1"])
+def test_full_volume_does_not_improve_the_verdict_for_a_vm_that_no_other_host_can_take(failure: str) -> None:
+    lab = design(["", "", ""], ['possible = ["H1"], owner = "H1"', 'owner = "H2", volume = "CSV2"'])
+    start = StartState((), "", (Submit(op.FillVolume("CSV1")),))
+    assessment = assess(lab, [case(failure)], start=start)
+    assert ([vm.name for vm in assessment.already_down], assessment.results[0].verdict) == (["V1"], Verdict.FAILS)
 
 
 def test_time_to_save_a_preempted_vm_counts_as_waiting() -> None:

@@ -92,6 +92,13 @@ def test_long_drain_names_the_vm_that_it_waits_for(lab: Lab) -> None:
     assert "waiting for D1" in done.stderr
 
 
+def test_drain_warns_that_a_paused_vm_runs_after_its_quick_migration(lab: Lab) -> None:
+    owner = lab.healthy()["owner"]
+    lab.ok("power", "D1", "pause")
+    (warning,) = json.loads(lab.ok("drain", owner, "--json"))["warnings"]
+    assert warning.startswith("D1 was paused")
+
+
 def test_vm_that_starts_only_by_hand_does_not_prevent_advice(tmp_path: Path) -> None:
     with running(Lab(Hvc(tmp_path), "MANUAL", LAB.format(name="MANUAL") + 'priority = "no-auto-start"')) as lab:
         for command in ("online", "offline"):
