@@ -13,7 +13,7 @@ from model.cluster.disk_numbers import lowest_free_names
 from model.cluster.policy import Policy
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, VIRTUAL_MACHINE
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
-from model.cluster.vocabulary import BLOCK_BYTES, MoveKind
+from model.cluster.vocabulary import BLOCK_BYTES, GroupState, MoveKind
 from model.status.view import GroupView
 from orchestrator.observe.documents import json_models
 from orchestrator.observe.documents.columns import Row
@@ -137,9 +137,16 @@ def _is_going_offline(group: GroupView | None) -> bool:
     return stops_for_move or not group.desired_online
 
 
-def _group_state(shown: str, group: GroupView | None) -> int:
-    is_pending = shown in ("Online", "PartialOnline") and _is_going_offline(group)
-    return enums.GROUP_STATES["Pending" if is_pending else shown]
+def _awaits_assignment(group: GroupView | None) -> bool:
+    """Return True if a group should start, and the leader knows of nothing that it has to wait for."""
+    return group is not None and group.state is GroupState.OFFLINE and group.desired_online and group.problem is None
+
+
+def group_state(shown: str, group: GroupView | None, *, has_quorum: bool) -> int:
+    """Return a group's ClusterGroupState. It is Pending from the request on, before any node has acted on that."""
+    stops = shown in ("Online", "PartialOnline") and _is_going_offline(group)
+    starts = shown == "Offline" and has_quorum and _awaits_assignment(group)
+    return enums.GROUP_STATES["Pending" if stops or starts else shown]
 
 
 def _resource_state(shown: str, name: str, group: GroupView | None) -> int:
@@ -169,7 +176,7 @@ def _groups(view: WindowsView) -> list[Object]:
                 "Id": view.group_guid("group", name),
                 "Cluster": view.definition.name,
                 "OwnerNode": group["OwnerNode"],
-                "State": _group_state(str(group["State"]), row),
+                "State": group_state(str(group["State"]), row, has_quorum=view.snapshot.has_leader),
                 "StatusInformation": sum(enums.GROUP_STATUSES[flag] for flag, is_set in flags.items() if is_set),
                 "GroupType": enums.GROUP_TYPES.get(str(group["GroupType"]), enums.UNKNOWN_TYPE),
                 "IsCoreGroup": row is None,

@@ -1,4 +1,4 @@
-"""What an operator is told about a drain: the VMs that it waits for, and those that it has harmed."""
+"""Report the progress of a drain, and the VMs that it has turned off, paused or resumed."""
 
 import asyncio
 import contextlib

@@ -8,6 +8,7 @@ Sources: Microsoft Learn, Invoke-CauRun and "Cluster-Aware Updating advanced opt
 """
 
 import asyncio
+import math
 import shlex
 from collections import Counter
 from collections.abc import Sequence
@@ -15,7 +16,8 @@ from typing import Annotated, Any, Final
 
 from model import operations as op
 from model.cluster.core_groups import WITNESS
-from model.cluster.definition import NodeDefinition
+from model.cluster.definition import ClusterDefinition, NodeDefinition
+from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import (
     US_PER_S,
     DrainStatus,
@@ -223,6 +225,22 @@ def _obstacles(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     return {subject: text for subject, text in to_health(snapshot, within_s).items() if subject not in down}
 
 
+def _programs(cluster: ClusterDefinition, role: str) -> list[ResourceDefinition]:
+    resources = next((group.resources for group in cluster.groups if group.name == role), ())
+    return [resource for resource in resources if resource.runs_program]
+
+
+def _has_checked_programs(snapshot: Snapshot, role: str) -> bool:
+    """Return True if each program that a role should run has passed a health check since it last started."""
+    group, programs = snapshot.group(role), _programs(snapshot.definition, role)
+    if group is None or not group.desired_online or not programs:
+        return True
+    run = snapshot.run(group)
+    uptimes_us = {} if run is None else dict(run.checked_us)
+    stopped = {resource.name for resource in group.resources if resource.stopped}
+    return all(program.name in stopped or uptimes_us.get(program.name) for program in programs)
+
+
 class RollingUpdate:
     """One run. `record` is what other processes read, and is stored after each step."""
 
@@ -275,16 +293,18 @@ class RollingUpdate:
             self._require_few_failures()
             snapshot = await self._until_healthy(REJOIN_S + await boot_allowance_s(self._observer.driver))
             if node.name in self.record.names(NodeUpdateStatus.SUCCEEDED):
-                await self._check_roles(node, before, snapshot, began_us)
+                await self._check_roles(node, before, began_us)
             self._fail_if_vms_stay_off(snapshot, node.name)
             self._fail_down_nodes(snapshot)
         self.warnings += snapshot.reported_problems()
 
-    async def _check_roles(self, node: NodeDefinition, before: Snapshot, after: Snapshot, began_us: int) -> None:
+    async def _check_roles(self, node: NodeDefinition, before: Snapshot, began_us: int) -> None:
         """Fail a node if a role that it had keeps failing, or has failed over and so missed the failback.
 
         Such a role looks healthy between two failures. One that was moved elsewhere on purpose only gets a warning.
         """
+        roles = [group.name for group in before.groups if group.owner == node.id and group.state is GroupState.ONLINE]
+        after = await self._until_programs_checked(roles)
         starts = {other: reply.last_fact + 1 for other, reply in before.replies.items() if other != node.id}
         failures: Counter[str] = Counter()
         for fact in await self._observer.all_facts(starts=starts):
@@ -292,20 +312,36 @@ class RollingUpdate:
                 failures[fact.about.get("group", "")] += 1
 
         failing = []
-        for group in before.groups:
-            now = after.group(group.name)
-            if group.owner != node.id or group.state is not GroupState.ONLINE or now is None:
-                continue
-            is_away = now.owner != node.id
-            if failures[group.name] > (0 if is_away else 1):
-                failing.append(group.name)
-            elif failures[group.name]:
-                self.warnings.append(f"{group.name} failed once while {node.name} was updated, and has restarted")
+        for role in filter(None, map(after.group, roles)):
+            is_away = role.owner != node.id
+            is_checked = _has_checked_programs(after, role.name)
+            if failures[role.name] > (1 if is_checked and not is_away else 0):
+                failing.append(role.name)
+            elif failures[role.name]:
+                self.warnings.append(f"{role.name} failed once while {node.name} was updated, and has restarted")
+            elif not is_checked:
+                self.warnings.append(f"{role.name} has not passed a health check since {node.name} was updated")
             elif is_away:
-                self.warnings.append(f"{group.name} is on {after.node_name(now.owner)}, and no longer on {node.name}")
+                self.warnings.append(f"{role.name} is on {after.node_name(role.owner)}, and no longer on {node.name}")
         if failing:
             why = f"see `hvc why {shlex.quote(failing[0])}`"
             self._fail_node(node.name, f"it has restarted, but {', '.join(failing)} failed after the drain; {why}")
+
+    async def _until_programs_checked(self, roles: Sequence[str]) -> Snapshot:
+        """Return a snapshot once the programs of these roles have passed a health check, or should have.
+
+        A program that exits at once is Online until its first check.
+        """
+        cluster = self._observer.driver.definition
+        programs = [program for role in roles for program in _programs(cluster, role)]
+        interval_ms = max((program.check_interval_ms for program in programs), default=0)
+        clock = asyncio.get_running_loop().time
+        end = clock() + 2 * cluster.timing().of_ms(interval_ms) / US_PER_S + SETTLE_S
+
+        def has_ended(now: Snapshot) -> bool:
+            return all(_has_checked_programs(now, role) for role in roles) or clock() >= end
+
+        return await self._observer.until(has_ended, "a health check of the roles", math.inf, needs_quorum=True)
 
     def _fail_if_vms_stay_off(self, snapshot: Snapshot, name: str) -> None:
         """Fail a node if its restart has stopped VMs without a role, and they do not start by themselves."""
