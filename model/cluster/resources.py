@@ -30,6 +30,8 @@ SERVICES: Final = ("Database", FILE_SERVER, "Print Spooler", "Web Server")
 """Resource types that serve HTTP clients and store acknowledged data on their group's first disk, one per group."""
 SERVICE_MAGIC: Final = b"HVCROLE1"
 """The start of a LUN on which a service has stored data."""
+MIN_TRIAL_S: Final = 10.0
+"""A program counts as working once it has passed a health check this many real seconds after its start."""
 
 _HARMLESS_PROPERTIES: Final = frozenset({"network", "name", "port", "service_name"})
 """The private properties that are safe without `--trust`. Any other property, including a new one, requires it."""

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from model.cluster.resources import MIN_TRIAL_S
 from model.cluster.vocabulary import US_PER_S, ResourceState
 from model.formats.counts import count
 from model.status.view import RunView
@@ -19,7 +20,6 @@ from runs.verdict.timeline import RunTimeline
 
 from .cluster import RecordedCluster
 
-MIN_TRIAL_S: Final = 10.0
 MAX_TRIAL_S: Final = 120.0
 MAX_WAIT_S: Final = 900.0
 """How long to wait for that check. It is more than the default DeadlockTimeout and IsAlivePollInterval together."""

@@ -105,6 +105,9 @@ def update(
     This is a rolling update that installs nothing. Each node gets its VMs back before the next node is drained.
     Unless you list the nodes yourself, those with the fewest VMs go first and the leader goes last.
 
+    After each failback, the programs of the node's roles must pass a health check at least 10 s after their start.
+    Failures after that are not part of the result.
+
     A node whose drain keeps failing is resumed without a restart, and has failed. So has a node that is down, whose
     failback fails, whose roles keep failing, or whose restart has left a VM without a role off. The exit status is 0
     only if no node has failed. --json prints the result of each node, also after a failure.

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final
 from model import operations as op
 from model.cluster.core_groups import WITNESS
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.resources import ResourceDefinition
+from model.cluster.resources import MIN_TRIAL_S, ResourceDefinition
 from model.cluster.vocabulary import (
     US_PER_S,
     DrainStatus,
@@ -231,14 +231,15 @@ def _programs(cluster: ClusterDefinition, role: str) -> list[ResourceDefinition]
 
 
 def _has_checked_programs(snapshot: Snapshot, role: str) -> bool:
-    """Return True if each program that a role should run has passed a health check since it last started."""
+    """Return True if each program that a role should run has passed a health check, MIN_TRIAL_S after its start."""
     group, programs = snapshot.group(role), _programs(snapshot.definition, role)
     if group is None or not group.desired_online or not programs:
         return True
     run = snapshot.run(group)
     uptimes_us = {} if run is None else dict(run.checked_us)
     stopped = {resource.name for resource in group.resources if resource.stopped}
-    return all(program.name in stopped or uptimes_us.get(program.name) for program in programs)
+    wanted = (program.name for program in programs if program.name not in stopped)
+    return all(uptimes_us.get(name, 0) >= MIN_TRIAL_S * US_PER_S for name in wanted)
 
 
 class RollingUpdate:
@@ -330,13 +331,14 @@ class RollingUpdate:
     async def _until_programs_checked(self, roles: Sequence[str]) -> Snapshot:
         """Return a snapshot once the programs of these roles have passed a health check, or should have.
 
-        A program that exits at once is Online until its first check.
+        A program that exits after a few seconds is Online until then. The wait allows for one restart.
         """
         cluster = self._observer.driver.definition
         programs = [program for role in roles for program in _programs(cluster, role)]
         interval_ms = max((program.check_interval_ms for program in programs), default=0)
+        trial_s = MIN_TRIAL_S + cluster.timing().of_ms(interval_ms) / US_PER_S
         clock = asyncio.get_running_loop().time
-        end = clock() + 2 * cluster.timing().of_ms(interval_ms) / US_PER_S + SETTLE_S
+        end = clock() + 2 * trial_s + SETTLE_S
 
         def has_ended(now: Snapshot) -> bool:
             return all(_has_checked_programs(now, role) for role in roles) or clock() >= end

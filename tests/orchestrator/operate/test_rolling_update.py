@@ -279,10 +279,11 @@ def test_move_warns_if_the_volume_keeps_the_vm_from_serving(lab: Lab) -> None:
 
 
 @pytest.mark.system
-def test_update_fails_if_a_drained_role_keeps_crashing(tmp_path: Path) -> None:
+@pytest.mark.parametrize("life_s", [0, 5])
+def test_update_fails_if_a_drained_role_keeps_crashing(tmp_path: Path, life_s: int) -> None:
     broken = tmp_path / "broken"
     script = tmp_path / "service.sh"
-    script.write_text(f"[ -e {broken} ] && exit 1\nexec sleep 400\n")
+    script.write_text(f"[ -e {broken} ] && sleep {life_s} && exit 1\nexec sleep 400\n")
     text = f"""
     cluster = {{ name = "CRASH", profile = "ws2022", timing = "lab" }}
     node = [{{ name = "HV1" }}, {{ name = "HV2" }}, {{ name = "HV3" }}]
