@@ -41,6 +41,8 @@ TYPES: Final[dict[str, Callable[[Mapping[str, str]], ResourceEntryPoints]]] = {
 }
 
 
+_TERMINATED: Final = "the resource was terminated while coming online"
+
 SendReply = Callable[[CallReply], None]
 
 
@@ -79,17 +81,17 @@ class HostedResource:
             if epoch != self._epoch:
                 self._reply(call, "the call was cancelled because the resource was terminated")
                 continue
-            error_text = self._execute(call)
+            error_text = self._execute(call, epoch)
             if epoch != self._epoch and call.entry is EntryPoint.ONLINE:
                 self.end()  # the resource came online after it was terminated
-                error_text = "the resource was terminated while coming online"
+                error_text = _TERMINATED
             serves = getattr(self._resource, "serves", "") if call.entry is EntryPoint.ONLINE else ""
             if serves and not error_text:
                 self._send(CallReply(call.token, True, f"it serves at {serves}", serves))
             else:
                 self._reply(call, error_text)
 
-    def _execute(self, call: Call) -> str:
+    def _execute(self, call: Call, epoch: int) -> str:
         """Call the entry point. Return an error message, or "" on success."""
         if call.entry is EntryPoint.ONLINE:
             factory = TYPES.get(call.type)
@@ -102,6 +104,8 @@ class HostedResource:
                 return f"missing or invalid property: {error}"
             except Exception as error:  # noqa: BLE001  without a reply, the resource would stay OnlinePending
                 return _describe(error)
+            if epoch != self._epoch:  # TERMINATE came during the import, and found nothing to end
+                return _TERMINATED
             return _error_of(self._resource.online)
         resource = self._resource
         if resource is None:

@@ -7,6 +7,7 @@ the disk, calls fail immediately and permanently.
 import os
 import threading
 import time
+from functools import cached_property
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -30,7 +31,7 @@ class LunDevice:
     """One LUN. A lock serializes access from multiple threads."""
 
     def __init__(self, url: str) -> None:
-        """Connect to `url` (iscsi://HOST:PORT/TARGET/LUN). Raises DiskGone."""
+        """`url` is iscsi://HOST:PORT/TARGET/LUN. The first command connects, so that `close` can abort that too."""
         where = urlsplit(url)
         target, _, lun = where.path.strip("/").rpartition("/")
         self._address = (where.hostname or "", where.port or 3260)
@@ -41,9 +42,13 @@ class LunDevice:
         self._lock = threading.Lock()
         self.lost = ""
         """Why the disk is unusable; empty while it is usable."""
+
+    @cached_property
+    def blocks(self) -> int:
+        """The capacity. Raises DiskGone."""
         capacity = self._execute(ReadCapacity())
         assert isinstance(capacity, Capacity), "READ CAPACITY returned GOOD without data"
-        self.blocks = capacity.blocks
+        return capacity.blocks
 
     def read(self, lba: int, blocks: int) -> bytes:
         """Read `blocks` blocks. Raises DiskGone."""

@@ -24,9 +24,11 @@ MAX_CACHED_READS: Final = 16
 
 
 class BlockDevice(Protocol):
-    """A block device, such as `lun.Lun`."""
+    """A block device, such as `lun.LunDevice`."""
 
-    blocks: int
+    @property
+    def blocks(self) -> int:
+        """The capacity."""
 
     def read(self, lba: int, blocks: int) -> bytes: ...
 

@@ -70,7 +70,7 @@ class PrintSpooler(HttpService):
     def _print(self, store: SqliteStore) -> None:
         """Print jobs until the disk is lost."""
         try:
-            while self._lun is not None and not self._lun.lost:
+            while not self._lun.lost:
                 self._wake.clear()
                 for (job,) in store.execute("select id from job where state = ? order by id", (PENDING,)):
                     sql = "update job set state = ?, document = null where id = ? and state = ?"

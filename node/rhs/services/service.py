@@ -49,15 +49,14 @@ class HttpError(Exception):
 
 
 class HttpService(ABC):
-    """A resource that serves HTTP on `address` and `port` (default: any free port)."""
+    """A resource that serves HTTP on `address` and `port` (default: any free port). It comes online only once."""
 
     SCHEMA: ClassVar[str]
 
     def __init__(self, properties: Mapping[str, str]) -> None:
-        self._disk = properties["disk"]
         self._group_key = properties.get("group_key", "")
         self._address = properties.get("address", "127.0.0.1"), int(properties.get("port", "0"))
-        self._lun: LunDevice | None = None
+        self._lun = LunDevice(properties["disk"])
         self._store: SqliteStore | None = None
         self._server: wsgi.Server | None = None
         self._thread: threading.Thread | None = None
@@ -71,7 +70,6 @@ class HttpService(ABC):
     def online(self) -> None:
         """Open the database, then listen."""
         try:
-            self._lun = LunDevice(self._disk)
             self._store = SqliteStore(LunFiles(self._lun), self.SCHEMA)
             app = _guarded(self.app(self._store), self._lun, self._store, self._group_key)
             server = wsgi.Server(
@@ -94,15 +92,14 @@ class HttpService(ABC):
     def offline(self) -> None:
         """Finish pending requests, then close the database."""
         self._stop()
-        if self._store is not None and self._lun is not None and not self._lun.lost:
+        if self._store is not None and not self._lun.lost:
             self._store.close()
         self.terminate()
 
     def terminate(self) -> None:
         """Close the disk first, so that no pending request is acknowledged, then stop the server."""
-        if self._lun is not None:
-            self._lun.lost = self._lun.lost or "the service was terminated"
-            self._lun.close()
+        self._lun.lost = self._lun.lost or "the service was terminated"
+        self._lun.close()
         self._stop()
 
     def _stop(self) -> None:
@@ -113,7 +110,7 @@ class HttpService(ABC):
 
     def looks_alive(self) -> bool:
         """Return True if the server thread is running. Raises CannotRun if the disk is lost."""
-        if self._lun is not None and self._lun.lost:
+        if self._lun.lost:
             raise CannotRun(self._lun.lost)
         return self._server is not None and self._thread is not None and self._thread.is_alive()
 

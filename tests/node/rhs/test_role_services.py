@@ -61,6 +61,23 @@ async def test_terminate_does_not_wait_for_a_frozen_array(owner: Owner, san: San
             san.signal(SIGCONT)
 
 
+async def test_terminate_ends_a_start_whose_disk_is_no_longer_exported() -> None:
+    attempted = asyncio.Event()
+
+    def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.close()
+        attempted.set()
+
+    async with await asyncio.start_server(refuse, ports.LOOPBACK, 0) as server, asyncio.timeout(DISK_TIMEOUT_S / 2):
+        port = server.sockets[0].getsockname()[1]
+        service = TYPES["Database"]({"disk": f"iscsi://{ports.LOOPBACK}:{port}/{TARGET}/0"})
+        starting = asyncio.create_task(asyncio.to_thread(service.online))
+        await attempted.wait()
+        await asyncio.to_thread(service.terminate)
+        with pytest.raises(CannotRun):
+            await starting
+
+
 async def test_full_role_disk_fails_the_client_check_until_a_write_succeeds(owner: Owner) -> None:
     await blank(owner)
     service = TYPES["Database"]({"disk": owner.address})
@@ -106,7 +123,8 @@ async def test_lun_closed_during_login_does_not_write(owner: Owner) -> None:
 
     async with await asyncio.start_server(gate, ports.LOOPBACK, 0) as server, asyncio.timeout(DEADLINE_S):
         port = server.sockets[0].getsockname()[1]
-        lun = await in_thread(lambda: LunDevice(f"iscsi://{ports.LOOPBACK}:{port}{export_url.path}"))
+        lun = LunDevice(f"iscsi://{ports.LOOPBACK}:{port}{export_url.path}")
+        await in_thread(lambda: lun.blocks)
         opened.clear()
         (await lines.get()).close()
         before = len(await owner.san.journal())
@@ -293,8 +311,10 @@ async def test_request_that_does_not_fit_on_the_disk_changes_nothing(owner: Owne
 async def test_folder_that_is_larger_than_the_log_can_be_copied(owner: Owner) -> None:
     content = bytes(1 << 18)
     async with serving(owner, "File Server") as session:
-        lun = await in_thread(lambda: LunDevice(owner.address))
-        files = lun.blocks * BLOCK_BYTES * 3 // 10 // len(content)  # the log has a quarter of the LUN
+        lun = LunDevice(owner.address)
+        files = (
+            await in_thread(lambda: lun.blocks) * BLOCK_BYTES * 3 // 10 // len(content)
+        )  # the log has a quarter of the LUN
         await in_thread(lun.close)
         await fetch(session, "MKCOL", "/folder")
         for number in range(files):
