@@ -79,6 +79,15 @@ function Test-QuorumWithout($Node) {
     2 * $votes -gt $total
 }
 
+# A role is PartialOnline if an operator has taken one of its resources offline.
+function Get-RunningRole($Node) {
+    $Node | Get-ClusterGroup | Where-Object { $_.State -in 'Online', 'PartialOnline' -and -not $_.IsCoreGroup }
+}
+
+function Test-RoleUp($Role) {
+    $Role.State -in 'Online', 'PartialOnline' -and -not ($Role | Get-ClusterResource | Where-Object State -eq 'Failed')
+}
+
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
 # A failback leaves out a role that has moved since the drain, as one does to follow its volume's site.
@@ -111,7 +120,8 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
     try {
         Assert-OthersUp $node
         Wait-StorageAndNetwork
-        $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
+        Wait-Until 'the roles to start' { -not ($node | Get-ClusterGroup | Where-Object State -eq 'Pending') }
+        $roles = Get-RunningRole $node
         # -Wait has no time limit, and a migration can hang.
         $null = $node | Suspend-ClusterNode -Drain
         Wait-Until 'the drain' { $node.DrainStatus -ne 'InProgress' }
@@ -136,13 +146,13 @@ foreach ($node in Get-ClusterNode | Where-Object Name -ne $env:COMPUTERNAME) {
         $returned = @{}
         Wait-Until 'the failback' {
             $settled = Test-Settled
-            $node | Get-ClusterGroup | Where-Object State -eq 'Online' | ForEach-Object { $returned[$_.Name] = $true }
+            Get-RunningRole $node | ForEach-Object { $returned[$_.Name] = $true }
             $settled
         }
         foreach ($role in $roles | Where-Object { -not $returned[$_.Name] }) { Move-RoleBack $role $node }
         Wait-Until 'the roles to settle' { Test-Settled }
         Wait-StorageAndNetwork
-        $down = $roles | Where-Object State -ne 'Online'
+        $down = $roles | Where-Object { -not (Test-RoleUp $_) }
         if ($down) { throw "$($down.Name -join ', ') is not online after the failback" }
         "$node is patched"
     }

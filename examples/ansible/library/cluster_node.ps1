@@ -66,6 +66,15 @@ function Test-QuorumWithout($Node) {
     2 * $votes -gt $total
 }
 
+# A role is PartialOnline if an operator has taken one of its resources offline.
+function Get-RunningRole($Node) {
+    $Node | Get-ClusterGroup | Where-Object { $_.State -in 'Online', 'PartialOnline' -and -not $_.IsCoreGroup }
+}
+
+function Test-RoleUp($Role) {
+    $Role.State -in 'Online', 'PartialOnline' -and -not ($Role | Get-ClusterResource | Where-Object State -eq 'Failed')
+}
+
 function Test-Settled { -not (Get-MigratingVM) -and -not (Get-ClusterGroup | Where-Object State -eq 'Pending') }
 
 # A failback leaves out a role that has moved since the drain, as one does to follow its volume's site.
@@ -86,7 +95,8 @@ switch ($module.Params.state) {
     'drained' {
         Wait-StorageAndNetwork
         $module.Result.changed = $node.DrainStatus -ne 'Completed'
-        $roles = $node | Get-ClusterGroup | Where-Object { $_.State -eq 'Online' -and -not $_.IsCoreGroup }
+        Wait-Until 'the roles to start' { -not ($node | Get-ClusterGroup | Where-Object State -eq 'Pending') }
+        $roles = Get-RunningRole $node
         $module.Result.roles = @($roles | ForEach-Object Name)
         # -Wait has no time limit, and a migration can hang.
         if ($module.Result.changed) { $null = $node | Suspend-ClusterNode -Drain }
@@ -119,7 +129,7 @@ switch ($module.Params.state) {
         $returned = @{}
         Wait-Until 'the roles to move' {
             $settled = Test-Settled
-            $node | Get-ClusterGroup | Where-Object State -eq 'Online' | ForEach-Object { $returned[$_.Name] = $true }
+            Get-RunningRole $node | ForEach-Object { $returned[$_.Name] = $true }
             $settled
         }
         $roles = Get-ClusterGroup | Where-Object Name -in $module.Params.roles
@@ -129,7 +139,7 @@ switch ($module.Params.state) {
         }
         Wait-Until 'the roles to settle' { Test-Settled }
         Wait-StorageAndNetwork
-        $down = $roles | Where-Object State -ne 'Online'
+        $down = $roles | Where-Object { -not (Test-RoleUp $_) }
         if ($down) { $module.FailJson("$($down.Name -join ', ') is not online after the failback.") }
     }
     'aborted' {

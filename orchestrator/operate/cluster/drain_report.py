@@ -12,6 +12,7 @@ from model.formats.wording import listed
 from model.status.view import GroupView
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.steps import Caller
+from orchestrator.operate.vms.groups import blocked_volumes
 
 PROGRESS_S: Final = 5.0
 """How often a drain is looked at. One that ends sooner reports no progress."""
@@ -70,6 +71,8 @@ def harm(snapshot: Snapshot, roles: Sequence[GroupView]) -> list[str]:
         name, owner = shlex.quote(row.name), snapshot.node_name(row.owner)
         if not row.desired_online:
             texts.append(f"{row.name} is offline on {owner}, and stays so until `hvc online {name}`")
+        elif blocked := blocked_volumes(snapshot, row):
+            texts += blocked
         elif snapshot.is_paused_critical(row):
             texts.append(f"{row.name} is Paused-Critical on {owner}; see `hvc why {name}`")
         elif row.move_kind is MoveKind.TURN_OFF and row.policy.default_move_type is not MoveKind.TURN_OFF:

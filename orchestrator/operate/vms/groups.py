@@ -10,7 +10,7 @@ from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.history.brief import with_node_names
 from model.reply_codes import ReplyNote
-from model.status.view import View
+from model.status.view import GroupView, View
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import REQUEST_S, Observer
@@ -51,12 +51,17 @@ async def _volume_warnings(observer: Observer, name: str) -> tuple[str, ...]:
         return ()
     snapshot = await observer.poll()
     row = snapshot.group(group_name(observer.driver, name))
-    if snapshot.best is None or row is None or row.state is not GroupState.ONLINE:
+    return () if row is None else blocked_volumes(snapshot, row)
+
+
+def blocked_volumes(snapshot: Snapshot, row: GroupView) -> tuple[str, ...]:
+    """Return a warning for each volume of an online group that is full, or stalled on another node."""
+    if snapshot.best is None or row.state is not GroupState.ONLINE:
         return ()
     warnings = []
     for volume in snapshot.best.volumes:
         is_blocked = volume.space.full or (volume.stalled and volume.coordinator != row.owner)
-        if volume.lun in luns and is_blocked:
+        if volume.lun in row.luns and is_blocked:
             problem = "full" if volume.space.full else "stalled on its coordinator"
             warnings.append(f"{row.name} cannot serve clients, because {volume.name} is {problem}; see `hvc status`")
     return tuple(warnings)

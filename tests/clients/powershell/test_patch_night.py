@@ -1,7 +1,9 @@
 """Drains, updates and the example script when live migrations fail or hang, with real PowerShell."""
 
 import subprocess
+import textwrap
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -88,6 +90,39 @@ def test_example_fails_if_a_failback_is_cancelled_and_its_own_move_hangs(lab: La
         output = "HV1 is drained\nStopped at HV1: timed out waiting for Web to return\n"
         assert (process.communicate(timeout=120), process.returncode) == ((output, ""), 1)
     assert_at_rest(lab)
+
+
+@pytest.mark.needs("docker")
+@pytest.mark.parametrize(("good_starts", "status"), [(2, 1), (100, 0)])
+def test_example_checks_a_role_that_is_partly_online(tmp_path: Path, good_starts: int, status: int) -> None:
+    """The role's third start is that of its failback."""
+    script = tmp_path / "service.py"
+    script.write_text(
+        textwrap.dedent(f"""
+        def online(properties):
+            with open({str(tmp_path / "starts")!r}, "a") as starts:
+                starts.write("x")
+                return starts.tell() <= {good_starts}
+        """)
+    )
+    text = f"""
+    cluster = {{ name = "PARTLY", profile = "ws2022", timing = "lab" }}
+    node = [{{ name = "HV1" }}, {{ name = "HV2" }}, {{ name = "HV3" }}]
+
+    [[group]]
+    name = "Agent"
+    lun = []
+    owner = "HV3"
+    resource = [
+      {{ name = "Service", type = "Generic Script", properties = {{ script_file = "{script}" }} }},
+      {{ name = "Spare", type = "Network Name" }},
+    ]
+    """
+    with client_lab(textwrap.dedent(text), trust=True) as lab:
+        lab.offline("Spare")
+        with sandboxed(lab, "HV1", "-Command", f"{SCRIPT} -TimeoutSeconds 60") as process:
+            output, _ = process.communicate(timeout=240)
+    assert (process.returncode, "HV2 is patched" in output, "Stopped at HV3" in output) == (status, True, status == 1)
 
 
 @pytest.mark.needs("docker")

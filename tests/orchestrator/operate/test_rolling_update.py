@@ -173,6 +173,16 @@ def test_commands_report_no_success_while_a_migration_hangs_or_a_coordinator_is_
 
 
 @pytest.mark.system
+def test_drain_warns_of_a_vm_whose_volume_is_stalled(lab: Lab) -> None:
+    lab.move_csv("Volume1", to="HV2")
+    lab.stall_coordinator("Volume1")
+    words = [find_hvc(), "drain", "HV1", "--to", "HV3", "--json", "--state", str(lab.state_dir)]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=240, check=False)
+    (warning,) = json.loads(done.stdout)["warnings"]
+    assert (warning.startswith("Web "), "Volume1" in warning) == (True, True)
+
+
+@pytest.mark.system
 def test_assess_does_not_suggest_accepting_the_effects_of_a_stalled_coordinator(lab: Lab) -> None:
     lab.stall_coordinator("Volume1")
     words = [find_hvc(), "assess", "--state", str(lab.state_dir)]
