@@ -79,9 +79,10 @@ function Test-QuorumWithout($Node) {
     2 * $votes -gt $total
 }
 
-# A role is PartialOnline if an operator has taken one of its resources offline.
+# Leaves out the cluster's own groups. A role is PartialOnline if one of its resources was taken offline.
 function Get-RunningRole($Node) {
-    $Node | Get-ClusterGroup | Where-Object { $_.State -in 'Online', 'PartialOnline' -and -not $_.IsCoreGroup }
+    $roles = $Node | Get-ClusterGroup | Where-Object { -not $_.IsCoreGroup -and $_.GroupType -ne 'UserManager' }
+    $roles | Where-Object State -in 'Online', 'PartialOnline'
 }
 
 function Test-RoleUp($Role) {

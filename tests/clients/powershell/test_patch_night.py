@@ -9,6 +9,7 @@ import pytest
 
 from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
+from model.cluster.properties import PROFILES
 from tests.clients.powershell.sandbox import sandboxed
 from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.repo.tree import ROOT
@@ -123,6 +124,25 @@ def test_example_checks_a_role_that_is_partly_online(tmp_path: Path, good_starts
         with sandboxed(lab, "HV1", "-Command", f"{SCRIPT} -TimeoutSeconds 60") as process:
             output, _ = process.communicate(timeout=240)
     assert (process.returncode, "HV2 is patched" in output, "Stopped at HV3" in output) == (status, True, status == 1)
+
+
+@pytest.mark.needs("docker")
+@pytest.mark.parametrize("profile", PROFILES[1:])
+def test_example_patches_the_owner_of_the_built_in_groups_in_every_version_with_drains(profile: str) -> None:
+    text = f"""
+    cluster = {{ name = "VERSIONS", profile = "{profile}", timing = "lab" }}
+    node = [{{ name = "HV1" }}, {{ name = "HV2" }}]
+    witness = {{ kind = "file-share" }}
+    lun = [{{ id = 1, size = "1 GiB" }}]
+    volume = [{{ name = "Volume1", lun = 1 }}]
+    vm = [{{ name = "Web", volume = "Volume1", size = "16 MiB", memory_mb = 128, owner = "HV2" }}]
+    """
+    move = "if ((Get-ClusterGroup 'Cluster Group').OwnerNode.Name -ne 'HV2') { Move-ClusterGroup 'Cluster Group' }"
+    with client_lab(textwrap.dedent(text)) as lab:
+        assert lab.run_powershell(move).returncode == 0
+        with sandboxed(lab, "HV1", "-Command", f"{SCRIPT} -TimeoutSeconds 60") as process:
+            output, _ = process.communicate(timeout=240)
+        assert (process.returncode, output, lab.vm("Web").owner) == (0, "HV2 is drained\nHV2 is patched\n", "HV2")
 
 
 @pytest.mark.needs("docker")
