@@ -195,6 +195,19 @@ def missing_resources(
     return [resource for resource in resources if is_missing(resource.name)]
 
 
+def describe_failure(resources: Sequence[ResourceDefinition], states: Mapping[str, ResourceState]) -> str:
+    """Describe the first failed resource that a role cannot do without, or return "".
+
+    A role counts as online once its resources have settled, even if a restart policy has left some of them Failed.
+    """
+    if ResourceState.FAILED not in states.values():
+        return ""
+    for resource in missing_resources(resources, states):
+        if states.get(resource.name) is ResourceState.FAILED:
+            return f"its resource {resource.name!r} has failed"
+    return ""
+
+
 def resource_problems(disks: Sequence[str], resources: Sequence[ResourceDefinition]) -> list[tuple[int, str, str]]:
     """Check a group's resources against each other and the names of its disks.
 

@@ -7,10 +7,12 @@ inside a VM leaves no fact until the cluster detects it, so that part of an outa
 """
 
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.resources import describe_failure
+from model.cluster.vocabulary import ResourceState
 
 from .bars import Bar, BarState, DownPhase, TimelineRow
 from .recorded import CLIENT_WAITING, FOUND_RUNNING, RecordedFact
@@ -35,7 +37,8 @@ class _Group:
     """`phase` is None while the group runs. `before_freeze` is the phase that it returns to if its host thaws.
 
     `planned` means that its next assignment is no failover. `failed_over_us` is the time of its latest assignment if
-    that was a failover from which it has not recovered yet, and otherwise None.
+    that was a failover from which it has not recovered yet, and otherwise None. `failed` has the resources that have
+    failed since that assignment, and are not online again.
     """
 
     definition: Role
@@ -49,6 +52,15 @@ class _Group:
     critical: bool = False
     out_of_space: bool = False
     stalled: bool = False
+    failed: set[str] = field(default_factory=set)
+
+    @property
+    def lacks_resource(self) -> bool:
+        """Whether the role needs one of its failed resources."""
+        resources = self.definition.resources
+        states = {resource.name: ResourceState.ONLINE for resource in resources}
+        states |= dict.fromkeys(self.failed, ResourceState.FAILED)
+        return bool(describe_failure(resources, states))
 
 
 class Outages:
@@ -153,6 +165,8 @@ class Outages:
             return DownPhase.STORAGE
         if f"network {self._link_of(definition.vm.network)}" in lacks:
             return DownPhase.NETWORK
+        if group.lacks_resource:
+            return DownPhase.FAILED
         if self._switch_is_down and (definition.service or not definition.resources):
             return DownPhase.SWITCH
         return DownPhase.STORAGE if group.stalled else None
@@ -166,6 +180,7 @@ class Outages:
                 group.phase, group.planned = DownPhase.RESERVATION, False
             group.host, group.fencing_token = owner, fact.number("fencing_token")
             group.target, group.critical, group.out_of_space, group.before_freeze = "", False, False, None
+            group.failed.clear()
         elif fact.kind == FOUND_RUNNING:
             group.host, group.fencing_token = self._name(fact.number("owner")), fact.number("fencing_token")
             group.phase = None
@@ -197,6 +212,10 @@ class Outages:
                 group.out_of_space = fact.kind == "VM_OUT_OF_SPACE"
             case "VM_PAUSED_CRITICAL" | "VM_RESUMED":
                 group.critical = fact.kind == "VM_PAUSED_CRITICAL"
+            case "RESOURCE_CHANGED" if fact.about.get("state") == "FAILED":
+                group.failed.add(fact.about["resource"])
+            case "RESOURCE_CHANGED" if fact.about.get("state") == "ONLINE":
+                group.failed.discard(fact.about["resource"])
             case "VM_STOPPED":
                 return DownPhase.DECISION
             case "GROUP_FAILED":

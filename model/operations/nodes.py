@@ -30,7 +30,9 @@ class Pause(Operation):
     name: NodeName
     drain: Annotated[bool, "Move the node's VMs to other nodes."] = False
     force: Annotated[
-        bool, "When draining, turn off VMs that cannot move. They boot on another node if one can take them."
+        bool,
+        "When draining, stop VMs that cannot move. One that boots on another node is turned off first. One that no "
+        "node can take stays offline.",
     ] = False
     to: Annotated[str | None, Ref.NODE, "The preferred target node for the drain."] = None
 

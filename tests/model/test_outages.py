@@ -3,10 +3,13 @@
 import pytest
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk
+from model.cluster.policy import RestartAction
+from model.cluster.resources import SCRIPT, ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.bars import Outage
 from model.history.outages import Outages
 from model.history.recorded import CLIENT, CLIENT_WAITING, RecordedFact, process_changed
+from model.values import replace
 
 NODES = tuple(NodeDefinition(NodeId(number), f"N{number}") for number in (1, 2, 3))
 DEFINITION = ClusterDefinition("C", "id", NODES, (Role("D1", VirtualDisk(LunId(2))),))
@@ -69,3 +72,19 @@ def test_new_vm_has_none_of_the_outages_of_a_removed_vm_with_its_name() -> None:
 def test_wait_of_a_client_is_an_outage_although_no_node_records_it() -> None:
     outages, (outage,) = folded(fact(0, CLIENT_WAITING, group="D1"), fact(1500, CLIENT, group="D1"))
     assert (outage.length_us, outages.latest_failover) == (1_500_000, None)
+
+
+@pytest.mark.parametrize(("resource", "lengths_ms"), [("Web", [4000]), ("Address 1", [])])
+def test_role_is_down_while_a_resource_that_it_needs_has_failed(resource: str, lengths_ms: list[int]) -> None:
+    """The owner reports the group as online, because the resource is not restarted."""
+    policy = ResourcePolicy(restart_action=RestartAction.DONT_RESTART)
+    addresses = [ResourceDefinition(f"Address {number}", SCRIPT, policy=policy) for number in (1, 2)]
+    web = ResourceDefinition("Web", SCRIPT, depends="[Address 1] OR [Address 2]", policy=policy)
+    outages = Outages(replace(DEFINITION, groups=(replace(DEFINITION.groups[0], resources=(*addresses, web)),)))
+    outages.assume_serving("D1", "N1", 1, 0)
+    outages.apply(fact(0, "RESOURCE_CHANGED", group="D1", resource=resource, state="FAILED"))
+    outages.apply(fact(100, "GROUP_REPORTED", group="D1", state="ONLINE"))
+    outages.apply(fact(3000, "RESOURCE_CHANGED", group="D1", resource=resource, state="ONLINE_PENDING"))
+    outages.apply(fact(4000, "RESOURCE_CHANGED", group="D1", resource=resource, state="ONLINE"))
+    found = outages.rows["D1"].outages(0, 2 * FAULT_MS * 1000, 2 * FAULT_MS * 1000)
+    assert [outage.length_us // 1000 for outage in found] == lengths_ms

@@ -1739,7 +1739,8 @@ def pause(
     Args:
         name: A node's name (case-insensitive) or id.
         drain: Move the node's VMs to other nodes.
-        force: When draining, turn off VMs that cannot move. They boot on another node if one can take them.
+        force: When draining, stop VMs that cannot move. One that boots on another node is turned off first. One that
+            no node can take stays offline.
         to: The preferred target node for the drain.
         wait_s: Real seconds after which to return, with the note `continues` if the operation has not ended. 0
             returns once it has started. Default: wait until it ends.

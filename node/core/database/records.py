@@ -18,7 +18,7 @@ from model.cluster.dependencies import is_satisfied, resource_names
 from model.cluster.holds import DiskHold
 from model.cluster.policy import AffinityRule, GroupSet, Priority
 from model.cluster.properties import Changes
-from model.cluster.resources import ResourceDefinition
+from model.cluster.resources import ResourceDefinition, describe_failure
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import (
     INITIAL_ID,
@@ -284,7 +284,14 @@ class Group(Value):
         """Return why the start of a pending group has failed, given its next record, or "" if it has not."""
         if after.fencing_token != self.fencing_token:
             return after.cause or after.reason
+        if after.state is GroupState.ONLINE:
+            return after.resource_failure
         return "" if after.runs else after.reason or after.cause
+
+    @property
+    def resource_failure(self) -> str:
+        """The description of a failed resource that the role needs, or ""."""
+        return describe_failure(self.definition.resources, {status.name: status.state for status in self.resources})
 
     def goes_down(self, after: Group) -> bool:
         """Return True if a clustered group that should run stops running, other than for a move."""

@@ -145,7 +145,7 @@ class Failures:
         back = [at for at in nodes.values() if at is not None]
         if not back:
             return FailureAction.WAIT_FOR_ARRAY, now, "no possible owner can reach the array"
-        why = "no possible owner could reach its disk, so this does not count as a failure of the group"
+        why = "no possible owner had steady access to its disk, so this does not count as a failure of the group"
         if nodes.get(group.owner) is not None:
             return FailureAction.RESTART, now, why
         due = Instant(min(back) + self._timing.path_grace)  # the owner may be the last node to log in again

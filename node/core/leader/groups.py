@@ -502,7 +502,7 @@ class GroupPlanner:
         if what is FailureAction.GIVE_UP:
             self._give_up(now, group, why)
             return None
-        cause = f"{group.cause}: {group.reason}"
+        cause = group.reason if group.cause == "resource" else f"{group.cause}: {group.reason}"
         if what is FailureAction.RESTART and fits:
             choice = Choice(group.owner, tuple(sorted(able)), f"same node: {why}")
             self._failures.acted(now, group, restart=True)

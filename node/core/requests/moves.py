@@ -3,6 +3,8 @@
 A moving group takes along the groups that affinity rules keep with it, and the reply names them.
 """
 
+import shlex
+
 from model import operations as op
 from model.cluster.hardware import migration_remedy, start_remedy
 from model.cluster.vocabulary import NO_NODE, GroupState, MigrationState, MoveKind, NodeId
@@ -137,6 +139,8 @@ def _move_offline(cluster: Cluster, group: Group, named: NodeId, nodes: Candidat
         why = describe_obstacles(group.definition, nodes, group.owner) or "the cluster has no other node"
         return refused("no-candidate", f"no other node can take {group.name}: {why}")
     text = f"{group.name} is {state_of(group)} on {cluster.name_of(target)}, fencing token {group.fencing_token}"
+    if group.state is GroupState.FAILED:
+        text += f"; a move does not start it, but `hvc online {shlex.quote(group.name)}` does"
     return done(text, MoveOffline(group.name, group.fencing_token, target, BY_OPERATOR))
 
 
@@ -173,6 +177,8 @@ def _ended(cluster: Cluster, ref: GroupRef, target: NodeId) -> Outcome | None:
     lost_on_arrival = now.definition.vm.is_real and now.move_kind is MoveKind.LIVE and not now.resumes
     if now.state is GroupState.ONLINE and (now.migration is MigrationState.FAILURE or lost_on_arrival):
         return failed(f"the live migration failed: {now.cause}; {now.name} was restarted on {owner}")
+    if now.state is GroupState.ONLINE and (failure := now.resource_failure):
+        return failed(f"{now.name} has moved to {owner}, but {failure}; see `hvc why {shlex.quote(now.name)}`")
     if now.state is GroupState.ONLINE and now.owner == target:
         return succeeded(f"{now.name} is online on {owner}, fencing token {now.fencing_token}{reboot_notice(now)}")
     reason = now.cause if now.state is GroupState.ONLINE else now.reason  # why it was assigned elsewhere, or is down

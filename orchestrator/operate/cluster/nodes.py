@@ -77,9 +77,14 @@ async def _core_group_leaves(caller: Caller, drained: NodeId) -> bool:
 
 @run.register
 async def _stop(operation: op.Stop | op.Shutdown, caller: Caller) -> OperationResult:
-    return await (injection.stop if isinstance(operation, op.Stop) else injection.shutdown)(
-        caller.observer, operation.name
-    )
+    observer = caller.observer
+    node = await member(observer.driver, operation.name, ProcessRole.NODE)
+    roles = drain_report.online_roles(await observer.poll(), node.node)
+    result = await (injection.stop if isinstance(operation, op.Stop) else injection.shutdown)(observer, operation.name)
+    if not roles:
+        return result
+    after = await drain_report.after_arrivals(observer, roles)
+    return replace(result, warnings=tuple(drain_report.harm(after, roles))) if after.quorum else result
 
 
 @run.register
@@ -105,8 +110,7 @@ async def _failback(
     end = math.inf if wait_s is None else loop.time() + wait_s
 
     def busy(row: GroupView) -> bool:
-        changing = bool(row.moving_to) or (row.state is GroupState.PENDING and not row.problem)
-        return changing and (row.name in drained or node in (row.owner, row.moving_to))
+        return drain_report.is_changing(row) and (row.name in drained or node in (row.owner, row.moving_to))
 
     def settled(snapshot: Snapshot) -> bool:
         return snapshot.is_settled and not any(map(busy, snapshot.groups))
@@ -140,9 +144,13 @@ async def _resume(operation: op.Resume, caller: Caller) -> OperationResult:
     elsewhere = [row for name, row in states.items() if name not in back or row.owner != found.node]
     parts = [resumed, *([f"failed back: {', '.join(back)}"] if back else [])]
     parts += [f"{row.name} is {row.state.name.lower()} on {snapshot.node_name(row.owner)}" for row in elsewhere]
+    owned = (row for row in snapshot.groups if row.owner == found.node and row.clustered)
+    if off := [row.name for row in owned if not row.desired_online]:
+        parts.append(f"still offline there: {', '.join(off)}")
     if away and failback == "immediate":
-        first = away[0].name
-        remedy = f"see `hvc why {shlex.quote(first)}`; then `hvc move {shlex.quote(first)} --to {found.name}`"
+        first = shlex.quote(away[0].name)
+        repair = f"hvc online {first}" if away[0].owner == found.node else f"hvc move {first} --to {found.name}"
+        remedy = f"see `hvc why {first}`; then `{repair}`"
         raise Failure(Exit.FAILED, f"the failback is incomplete: {'; '.join(parts)}", remedy)
     return OperationResult("; ".join(parts))
 

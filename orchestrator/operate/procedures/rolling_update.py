@@ -300,7 +300,7 @@ class RollingUpdate:
         self.warnings += snapshot.reported_problems()
 
     async def _check_roles(self, node: NodeDefinition, before: Snapshot, began_us: int) -> None:
-        """Fail a node if a role that it had keeps failing, or has failed over and so missed the failback.
+        """Fail a node if a role that it had keeps failing, passes no health check, or has failed over.
 
         Such a role looks healthy between two failures. One that was moved elsewhere on purpose only gets a warning.
         """
@@ -312,21 +312,22 @@ class RollingUpdate:
             if fact.kind == FactKind.RESOURCE_FAILED.name and fact.wall_us >= began_us:
                 failures[fact.about.get("group", "")] += 1
 
-        failing = []
+        problems: dict[str, str] = {}
         for role in filter(None, map(after.group, roles)):
             is_away = role.owner != node.id
             is_checked = _has_checked_programs(after, role.name)
             if failures[role.name] > (1 if is_checked and not is_away else 0):
-                failing.append(role.name)
+                problems[role.name] = "failed after the drain"
+            elif not is_checked:
+                problems[role.name] = "has not passed a health check"
             elif failures[role.name]:
                 self.warnings.append(f"{role.name} failed once while {node.name} was updated, and has restarted")
-            elif not is_checked:
-                self.warnings.append(f"{role.name} has not passed a health check since {node.name} was updated")
             elif is_away:
                 self.warnings.append(f"{role.name} is on {after.node_name(role.owner)}, and no longer on {node.name}")
-        if failing:
-            why = f"see `hvc why {shlex.quote(failing[0])}`"
-            self._fail_node(node.name, f"it has restarted, but {', '.join(failing)} failed after the drain; {why}")
+        if problems:
+            texts = ", and ".join(f"{name} {problem}" for name, problem in problems.items())
+            first = shlex.quote(next(iter(problems)))
+            self._fail_node(node.name, f"it has restarted, but {texts}; see `hvc why {first}`")
 
     async def _until_programs_checked(self, roles: Sequence[str]) -> Snapshot:
         """Return a snapshot once the programs of these roles have passed a health check, or should have.

@@ -1774,7 +1774,9 @@ class Pause(_message.Message):
     drain: _builtins.bool
     """Move the node's VMs to other nodes."""
     force: _builtins.bool
-    """When draining, turn off VMs that cannot move. They boot on another node if one can take them."""
+    """When draining, stop VMs that cannot move. One that boots on another node is turned off first. One that no node can
+    take stays offline.
+    """
     to: _builtins.str
     """The preferred target node for the drain."""
     def __init__(

@@ -311,6 +311,53 @@ def test_update_fails_if_a_drained_role_keeps_crashing(tmp_path: Path, life_s: i
     assert (status != Exit.OK, result) == (True, "Failed")
 
 
+def script_lab(tmp_path: Path, script: str) -> str:
+    """Return a lab whose role on HV2 is a script that is never restarted. `broken()` is true once that file exists."""
+    path = tmp_path / "agent.py"
+    path.write_text(f"import os, time\ndef broken(): return os.path.exists('{tmp_path}/broken')\n{script}\n")
+    text = f"""
+    cluster = {{ name = "SCRIPT", profile = "ws2022", timing = "lab" }}
+    node = [{{ name = "HV1" }}, {{ name = "HV2" }}, {{ name = "HV3" }}]
+
+    [[group]]
+    name = "Agent"
+    lun = []
+    owner = "HV2"
+
+    [[group.resource]]
+    name = "Script"
+    type = "Generic Script"
+    restart_action = "dont-restart"
+    deadlock_timeout_ms = 3600000
+    properties = {{ script_file = "{path}" }}
+    """
+    return textwrap.dedent(text)
+
+
+@pytest.mark.system
+def test_role_that_stays_failed_on_its_target_fails_a_drain_and_is_named_by_a_stop(tmp_path: Path) -> None:
+    broken = tmp_path / "broken"
+    with client_lab(script_lab(tmp_path, "def online(properties): return not broken()"), trust=True) as lab:
+        broken.touch()
+        with pytest.raises(LabError) as caught:
+            lab.drain("HV2")
+        assert caught.value.code == "arrival-failed"
+        with pytest.raises(LabError, match="hvc online Agent"):
+            lab.resume("HV2", failback="immediate")
+        broken.unlink()
+        lab.online("Agent")
+        broken.touch()
+        assert "Agent is failed" in lab.stop(lab.vm("Agent").owner).warning
+
+
+@pytest.mark.system
+def test_update_fails_if_a_health_check_never_answers(tmp_path: Path) -> None:
+    script = "def online(properties): return True\ndef is_alive(properties): return time.sleep(400 * broken()) is None"
+    with client_lab(script_lab(tmp_path, script), trust=True) as lab:
+        (tmp_path / "broken").touch()
+        assert update(lab, "HV2") == (Exit.FAILED, "Failed", [("HV2", "Failed", 1)])
+
+
 @pytest.mark.system
 def test_failback_succeeds_if_a_vm_follows_its_volume_before_the_last_one_is_back() -> None:
     """App follows its volume 6 s after its return. The migration of Big takes longer."""

@@ -315,3 +315,35 @@ def test_monitor_terminated_twice_restarts_once() -> None:
     wait(world, 30)
     assert len(since(world, at, FactKind.MONITOR_RESTARTED)) == 1
     assert states(world) == ALL_ONLINE
+
+
+def lab_whose_other_nodes_refuse(name: str, action: RestartAction) -> CheckedWorld:
+    """Start the role with `action` for one resource, which comes online only on the first node."""
+    resources = [replace(each, policy=policy(restart_action=action)) if each.name == name else each for each in WEB]
+    world = lab(*resources)
+    for node in (NodeId(2), NodeId(3)):
+        world.machines[node].monitor.refuses.add(name)
+    return world
+
+
+@pytest.mark.parametrize("action", [RestartAction.DONT_RESTART, RestartAction.RESTART_NO_NOTIFY])
+@pytest.mark.parametrize("name", ["Name", "Web"])
+def test_drain_fails_if_a_needed_resource_stays_failed_on_the_target(name: str, action: RestartAction) -> None:
+    world = lab_whose_other_nodes_refuse(name, action)
+    reply = send_request(world, op.Pause("HyperV-1", drain=True), seconds=60)
+    assert (reply.code, repr(name) in reply.text) == ("arrival-failed", True), reply.text
+    assert states(world)[name] == "FAILED"
+
+
+@pytest.mark.parametrize("action", [RestartAction.DONT_RESTART, RestartAction.RESTART_NO_NOTIFY])
+def test_move_fails_if_a_needed_resource_stays_failed_on_the_target(action: RestartAction) -> None:
+    world = lab_whose_other_nodes_refuse("Web", action)
+    reply = send_request(world, op.Move("Shop", "HyperV-2"), seconds=60)
+    assert (reply.ok, "'Web'" in reply.text, shop(world).owner) == (False, True, 2), reply.text
+
+
+@pytest.mark.parametrize("operation", [op.Pause("HyperV-1", drain=True), op.Move("Shop", "HyperV-2")])
+def test_role_arrives_without_a_provider_that_it_can_do_without(operation: op.Operation) -> None:
+    world = lab_whose_other_nodes_refuse("Address 1", RestartAction.DONT_RESTART)
+    assert send_request(world, operation, seconds=60).ok
+    assert states(world) == ALL_ONLINE | {"Address 1": "FAILED"}
