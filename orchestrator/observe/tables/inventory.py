@@ -380,8 +380,8 @@ _VM: Final = Column("VMName", "vm")
 _VHD_TYPE: Final = Column("VhdType", "dynamic", lambda dynamic: "Dynamic" if dynamic else "Fixed")
 _GROUP_TYPE: Final = Column("GroupType", "type")
 _GROUP: Final = columns("Name", _OWNER, _EFFECTIVE_STATE)
+_VM_STATE: Final = Column("VMState", "vm_state", state_name)
 _GROUP_WIDE: Final = columns(
-    Column("VMState", "vm_state", state_name),
     _GROUP_TYPE,
     "Priority",
     "FencingToken",
@@ -410,8 +410,8 @@ NOUNS: Final[dict[str, Noun]] = {
             Column("Transport", "transports"),
         ),
     ),
-    "group": Noun(_groups, _GROUP, _GROUP_WIDE),
-    "vm": Noun(_vms, _GROUP, (Column("IsClustered", "clustered"), *_GROUP_WIDE), needs_cluster=False),
+    "group": Noun(_groups, _GROUP, (_VM_STATE, *_GROUP_WIDE)),
+    "vm": Noun(_vms, (*_GROUP, _VM_STATE), (Column("IsClustered", "clustered"), *_GROUP_WIDE), needs_cluster=False),
     "resource": Noun(_resources, _RESOURCE, (_OWNER,)),
     "group-core": Noun(lambda snapshot, _: core_groups(snapshot), _GROUP, (_GROUP_TYPE,)),
     "resource-core": Noun(
