@@ -50,11 +50,12 @@ def _stranded(role: Role, provider: str, running: Iterable[str]) -> str:
 
 
 class _OnlineCall(NamedTuple):
-    """An Online call, the resources that were online, and the entries before the last that its event applied."""
+    """An Online call, and what it met. `earlier_entries` are those before the last that its event applied."""
 
     call: CallResource
     description: str
     online: frozenset[str]
+    reserved: frozenset[int]  # the LUNs
     epoch: int
     earlier_entries: range
 
@@ -111,19 +112,14 @@ class ResourceChecker:
 
     def _has_reserved(self, group: str, fencing_token: FencingToken, node: NodeId) -> bool:
         """Return True if a node has reserved every disk of a role with this fencing token."""
-        known = self._definitions.get((group, fencing_token))
-        # The call of a node that is the first to apply an entry is seen before that entry.
-        role = known[-1] if known else self._known_to(node, group, fencing_token)
-        return role is not None and self._reserved.get((group, fencing_token, node), set()).issuperset(role.luns)
-
-    def _known_to(self, node: NodeId, group: str, fencing_token: FencingToken) -> Role | None:
-        record = self._world.machines[node].core.replica.database.groups.get(group)
-        return record.definition if record is not None and record.fencing_token >= fencing_token else None
+        known = self._definitions[group, fencing_token]
+        return self._reserved.get((group, fencing_token, node), set()).issuperset(known[-1].luns)
 
     def _candidates(self, group: Group | None, call: CallResource) -> list[Role]:
         """Return the definitions of a role of which a node that knows `group` must be following one, newest last."""
         if group is None or group.fencing_token != call.fencing_token:
-            return self._definitions[call.group, call.fencing_token]
+            # The call of a node that is the first to apply an entry is seen before that entry.
+            return self._definitions.get((call.group, call.fencing_token), [])
         earlier = self._definitions.get((call.group, call.fencing_token), []) if group.leaves else []
         return [*earlier, group.definition]
 
@@ -149,14 +145,14 @@ class ResourceChecker:
 
     def _goes_online(self, machine: NodeProcess, call: CallResource, others: dict[str, FencingToken]) -> None:
         resource = self._describe(machine, call)
-        if not self._has_reserved(call.group, call.fencing_token, machine.node):
-            raise self._violation(f"{resource} goes online before the disk of its group is reserved")
         old = [name for name, fencing_token in others.items() if fencing_token != call.fencing_token]
         if old:
             raise self._violation(f"{resource} goes online while {old[0]} is online with another fencing token")
         replica = machine.core.replica
         earlier_entries = range(self.applied.get(machine.node, 0) + 1, replica.applied)
-        start = _OnlineCall(call, resource, frozenset(others), epoch_of(machine.core.state.term), earlier_entries)
+        reserved = frozenset(self._reserved.get((call.group, call.fencing_token, machine.node), ()))
+        epoch = epoch_of(machine.core.state.term)
+        start = _OnlineCall(call, resource, frozenset(others), reserved, epoch, earlier_entries)
         if (role := self._role_with(replica.database.groups.get(call.group), call)) is not None:
             self._check_dependencies(start, role)
         else:
@@ -169,7 +165,10 @@ class ResourceChecker:
 
     def _role_with(self, group: Group | None, call: CallResource) -> Role | None:
         """Return a definition that has the called resource, and that a node which knows `group` may follow."""
-        *earlier, newest = self._candidates(group, call)
+        candidates = self._candidates(group, call)
+        if not candidates:
+            return None
+        *earlier, newest = candidates
         if call.resource in newest.resources:
             return newest
         matching = [role for role in earlier if call.resource in role.resources]
@@ -192,6 +191,8 @@ class ResourceChecker:
         raise self._violation(f"{start.description} goes online, but an operator has removed or changed it")
 
     def _check_dependencies(self, start: _OnlineCall, role: Role) -> None:
+        if not start.reserved.issuperset(role.luns):
+            raise self._violation(f"{start.description} goes online before the disk of its group is reserved")
         resource = start.call.resource
         if not is_satisfied(resource.needs(), {*_disks(role), *start.online}):
             raise self._violation(
