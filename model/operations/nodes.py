@@ -20,6 +20,8 @@ def left_paused(node: str) -> str:
 class Pause(Operation):
     """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
+    A drain ends when the roles have come online elsewhere. Unlike a rolling update, it waits for no health check.
+
     Raises:
         NOT_FOUND: The lab has no such node.
         REFUSED: The cluster has no quorum, `to` is not available, the node is already being drained, or a VM could

@@ -37,6 +37,7 @@ from node.core.raft.replication import Replication
 from sim.checkers.lab import CheckedWorld, Disturbances, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker
 from sim.checkers.raft import RaftChecker
+from sim.checkers.resources import ResourceChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run as run_scenario
@@ -259,6 +260,12 @@ def test_snapshot_excludes_entries_that_were_never_saved() -> None:
 def test_follower_does_not_count_a_wiped_voter_for_its_leader() -> None:
     """It concluded that the leader did not need the witness, and stopped waiting for the arbitration."""
     assert run_scenario(read(find("wiped-voter-during-arbitration"))).problem == ""
+
+
+@fails_with(ResourceChecker, "_goes_online", "self._waiting.append(start)", "raise self._violation(resource)")
+def test_checker_waits_for_the_entries_of_a_role_that_is_added_and_removed_in_one_event() -> None:
+    """It knew no definition of the role, and reported a missing reservation for a role without a disk."""
+    assert run_scenario(read(find("role-added-and-removed-at-once"))).problem == ""
 
 
 def test_witness_that_returns_after_the_other_node_failed_keeps_three_votes() -> None:

@@ -2599,6 +2599,9 @@ class Calls(ABC):
     ) -> ActionResult:
         """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
+        A drain ends when the roles have come online elsewhere. Unlike a rolling update, it waits for no health
+        check.
+
         Args:
             name: A node's name (case-insensitive) or id.
             drain: Move the node's VMs to other nodes.
