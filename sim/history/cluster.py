@@ -161,7 +161,8 @@ class RecordedWorld(RecordedCluster, WorldListener):
     def read_back_before_removal(self, group: FollowedGroup) -> None:
         """Read a disk now, because a partition with forced quorum may erase it before the newest database says so."""
         self.read_back(group)
-        self._facts_before_removal[group.client] = len(self.world.facts)
+        if not self._was_removed_since_read(group):  # a repeated request must not hide the first one's success
+            self._facts_before_removal[group.client] = len(self.world.facts)
 
     def _was_removed_since_read(self, group: FollowedGroup) -> bool:
         """Return True if a node has removed the VM since its removal was requested."""

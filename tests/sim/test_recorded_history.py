@@ -92,13 +92,21 @@ def test_removed_vm_is_read_back_before_its_disk_is_erased() -> None:
     assert {outcomes(verdict)[name] for name in (NO_LOSS, ONE_WRITER)} == {PASSED}
 
 
-def test_vm_that_the_losing_forced_partition_removes_is_read_back_before_its_disk_is_erased() -> None:
-    seed = 4500391  # three partitions have forced quorum, and one that loses removes New1
-    verdict = run_seed(random_plan(seed, Plan(minutes=1)), seed, with_verdict=True)
+@pytest.mark.parametrize(
+    ("seed", "minutes", "vm"),
+    [
+        (4500391, 1, "New1"),  # three partitions have forced quorum, and one that loses removes the VM
+        (9100886, 3, "D1"),  # the removal is requested again before the winning partition has noticed it
+    ],
+)
+def test_vm_that_the_losing_forced_partition_removes_is_read_back_before_its_disk_is_erased(
+    seed: int, minutes: int, vm: str
+) -> None:
+    verdict = run_seed(random_plan(seed, Plan(minutes=minutes)), seed, with_verdict=True)
     assert verdict.broken == ""
     assert verdict.run_verdict is not None
-    assert "New1" in verdict.run_verdict.timeline.removed
-    assert verdict.run_verdict.read_backs["New1"].acknowledged > 0
+    assert vm in verdict.run_verdict.timeline.removed
+    assert verdict.run_verdict.read_backs[vm].acknowledged > 0
 
 
 def test_older_epoch_that_reserves_a_free_lun_and_writes_nothing_is_no_second_writer() -> None:
