@@ -72,8 +72,9 @@ class Submit(Value):
         """Return the outage that the operation accounts for; see `Fault.takes_away`."""
         if isinstance(self.operation, _SEAMLESS):
             return FaultLoss(FaultImpact.NONE)
+        binding = [rule for rule in cluster.rules if rule.kind.together or not rule.soft]
         match self.operation:
-            case op.Move(name) if any(name in rule.groups and not rule.soft for rule in cluster.rules):
+            case op.Move(name) if any(name in rule.groups for rule in binding):
                 return FaultLoss()  # other groups may have to move with it, or make way
             case op.Move(name) | op.RemoveVm(name) | op.RemoveGroup(name) | op.Offline(name):
                 return FaultLoss(group=name)

@@ -3,10 +3,12 @@
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S
+from model.cluster.policy import AffinityRule, RuleKind
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, NodeId
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutLinks, FreezeProcess, HealLinks, KillProcess, StartProcess, ThawProcess
 from model.storage.journal import lba_of
+from model.values import replace
 from runs.verdict import records as rec
 from runs.verdict.availability import ACCOUNTED
 from runs.verdict.check import FAILED, PASSED
@@ -53,6 +55,20 @@ def test_failover_passes_every_check_and_has_a_gap(actions: dict[int, Action]) -
     assert verdict.outcome is PASSED, verdict.problems
     assert [failover.client for failover in verdict.timeline.failovers()] == ["D1"]
     assert [client for client, _ in verdict.timeline.gaps()] == ["D1"]
+
+
+@pytest.mark.parametrize("soft", [False, True])
+def test_move_accounts_for_the_outage_of_a_vm_that_an_affinity_rule_takes_along(soft: bool) -> None:
+    definition = SMALL.definition()
+    groups = tuple(replace(group, owner=NodeId(1), vm=replace(group.vm, active_mb=1024)) for group in definition.groups)
+    rule = AffinityRule("Pair", RuleKind.SAME_NODE, ("D1", "D2"), soft=soft)
+    world = CheckedWorld(replace(definition, groups=groups, rules=(rule,)), 1, append_every_us=US_PER_S)
+    recorder = seed_recorder([world], 1)
+    world.start()
+    FaultPlayer(world, schedule({30: Submit(op.Move("D1", "HyperV-2", "quick"))}), recorder).until(90 * US_PER_S)
+    verdict = seed_verdict(recorder)
+    assert {client for client, gap in verdict.timeline.gaps() if gap.seconds > 15} == {"D1", "D2"}
+    assert outcomes(verdict)[ACCOUNTED] is PASSED
 
 
 def test_history_does_not_depend_on_the_real_clock() -> None:

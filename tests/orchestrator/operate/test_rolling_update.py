@@ -347,7 +347,7 @@ def test_role_that_stays_failed_on_its_target_fails_a_drain_and_is_named_by_a_st
         broken.unlink()
         lab.online("Agent")
         broken.touch()
-        assert "Agent is failed" in lab.stop(lab.vm("Agent").owner).warning
+        assert "Agent is failed" in lab.stop("HV2").warning
 
 
 @pytest.mark.system

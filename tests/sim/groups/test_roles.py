@@ -319,8 +319,9 @@ def test_monitor_terminated_twice_restarts_once() -> None:
 
 def lab_whose_other_nodes_refuse(name: str, action: RestartAction) -> CheckedWorld:
     """Start the role with `action` for one resource, which comes online only on the first node."""
-    resources = [replace(each, policy=policy(restart_action=action)) if each.name == name else each for each in WEB]
-    world = lab(*resources)
+    resources = {resource.name: resource for resource in WEB}
+    resources[name] = replace(resources[name], policy=policy(restart_action=action))
+    world = lab(*resources.values())
     for node in (NodeId(2), NodeId(3)):
         world.machines[node].monitor.refuses.add(name)
     return world
